@@ -80,6 +80,7 @@ func runFiles(files *library.Libraries) func(context.Context, scheduler.Job) (sc
 		}
 		run, err := files.BeginRun(ctx, library.RunConfig{
 			Task: j.Task, Fence: j.Fence, Writes: j.Files.Writes, Reads: j.Files.Reads, Earlier: j.Earlier, Dependent: j.Dependent,
+			Program: j.Action == fsm.ActionExec, Patience: j.Patience,
 		})
 		if run == nil || err != nil {
 			return nil, err // avoid a non-nil interface that holds a nil *library.Run
@@ -100,6 +101,7 @@ func (a *Agent) libraryConfig(gossip *membership.Membership) library.Config {
 		Changed:    func(name string, paths []string) { a.engines.FilesChanged(name, libraryFolder(cfg, name), paths) },
 		InUse:      func() []string { return documentsInUse(gossip.Peers()) },
 		AppData:    a.appDataLibrary,
+		Note:       a.runner.Note,
 		Registerer: a.registry,
 	}
 }

@@ -512,6 +512,7 @@ func accessTable() map[string]accessRule {
 		"GET /v1/libraries/{name}/files":                {role: anyone, scoped: true},
 		"GET /v1/libraries/{name}/browse":               {role: anyone, scoped: true},
 		"GET /v1/libraries/{name}/unpublished":          {role: authors, scoped: true},
+		"GET /v1/libraries/{name}/held":                 {role: anyone, scoped: true},
 		"GET /v1/libraries/{name}/missing":              {role: anyone, scoped: true},
 		"GET /v1/libraries/{name}/files/{path...}":      {role: anyone, scoped: true},
 		"GET /v1/libraries/{name}/content/{path...}":    {role: authors, scoped: true},

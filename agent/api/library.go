@@ -189,7 +189,17 @@ type Published struct {
 	At     uint64 `json:"revision"`
 
 	Open    []OpenFile `json:"open,omitempty"`    // files that delay the change on their nodes
+	Held    []HeldFile `json:"held,omitempty"`    // for each node that holds the change back, one of its files
 	Warning string     `json:"warning,omitempty"` // for a deployment or rollback: why the app's recorded data is incomplete
+}
+
+// HeldFile is a library file that a node holds back until a task's run there has ended.
+type HeldFile struct {
+	Node Ref    `json:"node"`
+	Path string `json:"path"`
+	Task string `json:"task"`
+	// Revision is that of the version which the node has not installed. It is absent for a change on the node that is not published.
+	Revision uint64 `json:"revision,omitempty"`
 }
 
 // OpenFile is a library file that another program holds open on a Windows node.
@@ -342,6 +352,11 @@ func (c *Client) MissingFiles(ctx context.Context, library string, opts ...Optio
 // List.Missing names the replicas that did not respond.
 func (c *Client) UnpublishedFiles(ctx context.Context, library string, opts ...Option) (List[string], error) {
 	return get[List[string]](ctx, c, "/v1/libraries/"+segment(library)+"/unpublished", opts)
+}
+
+// HeldFiles lists the files that nodes hold back for task runs, up to 1,000 for each node.
+func (c *Client) HeldFiles(ctx context.Context, library string, opts ...Option) (List[HeldFile], error) {
+	return get[List[HeldFile]](ctx, c, "/v1/libraries/"+segment(library)+"/held", opts)
 }
 
 // FileVersions returns a file's versions, newest first.

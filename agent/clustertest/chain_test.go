@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -241,6 +242,39 @@ func TestReloadsAvoidEnginesWithoutCredentials(t *testing.T) {
 		runs, err := s.Node(3).API().TaskOccurrences(t.Context(), "all")
 		if err != nil || len(runs.Items) != 1 || runs.Items[0].State != "succeeded" || runs.Items[0].Node.Name != s.Node(3).Name {
 			t.Errorf("a reload on every eligible engine: %+v, %v; want one success, on the node with certificates", runs.Items, err)
+		}
+	})
+}
+
+func TestUploadSaysWhichNodeHoldsItBackForARun(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		working := make(chan *Node, 1)
+		w := newReloadCluster(t, 2, func(n *Node, _ engine.ReloadRequest) error {
+			err := n.write("rates/usd", "of the run")
+			working <- n
+			time.Sleep(30 * time.Second)
+			return err
+		})
+		w.task("load", api.TaskSpec{Document: "a", Writes: []string{"documents/rates/*"}, Attempts: 1})
+		o, err := w.Node(1).API().RunTask(t.Context(), "load")
+		testkit.OK(t, err)
+		busy := <-working
+		for _, n := range w.Up() {
+			if out, err := n.putFile(t.Context(), "documents", "rates/eur", n.Name); err != nil || len(out.Held) > 0 {
+				t.Errorf("an upload of a file that the run has not changed = %+v, %v; want it held nowhere", out, err)
+			}
+			w.awaitFile("rates/eur", n.Name)
+			out, err := n.putFile(t.Context(), "documents", "rates/usd", n.Name)
+			testkit.OK(t, err)
+			all, err := n.API().HeldFiles(t.Context(), "documents")
+			want := []api.HeldFile{{Node: api.Ref{ID: busy.Agent.ID(), Name: busy.Name}, Path: "rates/usd", Task: "load", Revision: out.At}}
+			if err != nil || !slices.Equal(out.Held, want) || !slices.Equal(all.Items, want) {
+				t.Errorf("on %s, the upload reports %+v and the list is %+v, %v; want %+v", n.Name, out.Held, all.Items, err, want)
+			}
+		}
+		if o = w.awaitEnd(o.ID); !strings.Contains(o.Output, "undone") {
+			t.Errorf("the run is %s with the output %q, want the place of its file", o.State, o.Output)
 		}
 	})
 }

@@ -27,7 +27,7 @@ func (r *replica) openFiles(matches func(*pending) bool) (paths []string) {
 }
 
 // firstOpen returns the path of a file that would delay these changes on this node, or "" if there is none. It skips the files that a
-// task run may write, because their versions wait for the end of the run anyway.
+// task run may write, which Held reports.
 func (r *replica) firstOpen(changes []fsm.FileChange) string {
 	f, disk := r.folder.Load(), uint64(0)
 	if f == nil || !f.CanBlock() {

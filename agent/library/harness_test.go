@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -136,6 +138,7 @@ type machine struct {
 	changes struct { // changed paths, in order of installation
 		sync.Mutex
 		paths []string
+		notes []string // see Config.Note
 	}
 
 	onChange atomic.Pointer[func()] // called after files have been installed
@@ -145,6 +148,9 @@ func (c *cluster) machine(i int) *machine {
 	dir := c.t.TempDir()
 	return &machine{c: c, i: i, dir: filepath.Join(dir, "documents"), host: c.net.Host(fmt.Sprintf("n%d", i), ipOf(i))}
 }
+
+// personsBit in a file's mode stands for another owner, which only root could set. An owner also survives edits and renames.
+const personsBit = 0o001
 
 // start runs the node's libraries on a state, until stop or the end of the test.
 func (m *machine) start(state node.State) {
@@ -176,6 +182,11 @@ func (m *machine) start(state node.State) {
 		},
 		Alive: func(peer.ID) bool { return true },
 		InUse: func() []string { return m.opened },
+		Note: func(_ uint64, text string) {
+			m.changes.Lock()
+			defer m.changes.Unlock()
+			m.changes.notes = append(m.changes.notes, text)
+		},
 		Changed: func(_ string, paths []string) {
 			if f := m.onChange.Load(); f != nil {
 				(*f)()
@@ -187,6 +198,7 @@ func (m *machine) start(state node.State) {
 	})
 	testkit.OK(t, err)
 	m.cfg.space = m.space
+	m.cfg.otherOwner = func(info fs.FileInfo) bool { return runtime.GOOS != "windows" && info.Mode()&personsBit != 0 }
 	if m.opening != nil {
 		m.openFolder = func(cfg folder.Config) (*folder.Folder, error) {
 			m.opening(cfg)

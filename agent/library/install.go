@@ -198,7 +198,7 @@ func (r *replica) installDue(ctx context.Context, f *folder.Folder) {
 	}
 }
 
-// install installs changes, except those with a path that a task run may be writing.
+// install installs changes, except those with a file that a task run has changed.
 func (r *replica) install(f *folder.Folder, changes [][]*pending) {
 	r.runsMu.RLock()
 	defer r.runsMu.RUnlock()
@@ -207,7 +207,8 @@ func (r *replica) install(f *folder.Folder, changes [][]*pending) {
 	for i, change := range changes {
 		for _, p := range change {
 			if file := p.File; r.missing[p.Path] == p { // A run may have installed it since.
-				file.Change, file.Held = i+1, r.isWritten(p.Path, nil)
+				file.Change = i + 1
+				r.markDeclared(&file)
 				batch = append(batch, file)
 			}
 		}
@@ -218,6 +219,7 @@ func (r *replica) install(f *folder.Folder, changes [][]*pending) {
 		put = r.putShared(f)
 	}
 	r.putNow(f, put, r.withoutStaleJournals(f, batch))
+	r.noteArrivals(batch)
 }
 
 // stuck returns the error that keeps files from being installed. It returns nil if they are only waiting for a download or a local

@@ -47,12 +47,16 @@ type Config struct {
 	InUse func() []string
 	// AppData returns the name of the library in which the apps on this node keep their data, or "". It may be nil.
 	AppData func() string
+	// Note adds a remark to the output of a run that has ended without Run.Close. It may be nil.
+	Note func(fence uint64, text string)
 
 	Registerer prometheus.Registerer
 
 	locked  func(path string) bool             // test hook; see folder.Config.Locked
 	writers func(*os.File) folder.Writers      // test hook; see folder.Config.Writers
 	space   func(string) (int64, int64, error) // test hook; see folder.Config.Space
+
+	otherOwner func(fs.FileInfo) bool // test hook; see folder.Config.OtherOwner
 }
 
 // Libraries manages this node's replicas. It is safe for concurrent use.

@@ -245,7 +245,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	f, err := r.openAndReport(ctx, folder.Config{
 		Dir: r.dir, Library: r.id, Born: int64(r.born), Name: r.name, Disk: l.disk(r.id), Adopt: adopt, Now: l.cfg.Node.Now, Log: r.log,
 		Locked: l.cfg.locked, Writers: l.cfg.writers, Space: l.cfg.space, Document: r.documentOf, Escapes: r.escapes,
-		AllTimes: func() bool { return l.cfg.Node.View().FeatureLevel() >= fsm.LevelTrees }, Reclaim: l.reclaim,
+		AllTimes: func() bool { return l.cfg.Node.View().FeatureLevel() >= fsm.LevelTrees }, Reclaim: l.reclaim, OtherOwner: l.cfg.otherOwner,
 	})
 	switch {
 	case errors.Is(err, folder.ErrNotMounted), errors.Is(err, folder.ErrNotEmpty), errors.Is(err, folder.ErrOther):
@@ -525,6 +525,9 @@ func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 			return err
 		}
 		r.dropSpares(f, declaredIn(r.libs.cfg.Node.View(), r.name))
+	}
+	if err := f.ExpireUndone(); err != nil {
+		r.log.Warn().Err(err).Msg("cannot delete the files of earlier failed runs")
 	}
 	_, err := f.Sweep(func(unneeded map[content.ID]bool) {
 		v := r.libs.cfg.Node.View() // Read under Sweep's lock, so it includes every publication that Keep has confirmed.

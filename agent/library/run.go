@@ -6,16 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
 
-// During a task run, the engine writes files directly into this node's folders, and no other versions are installed at those paths.
+// During a task run, the engine writes files directly into this node's folders, and no other version replaces a file that it has changed.
 // The output is then copied, offered to the other replicas, and published by the command that ends the run. Whether or not the run
 // succeeds, the files end up matching the cluster state.
 
@@ -25,6 +27,11 @@ type RunConfig struct {
 	Fence  uint64
 	Writes []string // the files that the run may write, each as LIBRARY/PATTERN
 	Reads  []string // libraries in which any change outside Writes is an error
+
+	// Program is set if the work is a program, which runs as the agent's user, and which must not be repeated once it has succeeded.
+	Program bool
+	// Patience is how long the run waits for declared files that are still being saved or fetched. It is at least publishTimeout.
+	Patience time.Duration
 
 	Earlier   []*fsm.Occurrence // runs whose output this run may read
 	Dependent bool              // another task has started this run, so it must not begin without the output of Earlier
@@ -36,8 +43,9 @@ type Run struct {
 	cfg       RunConfig
 	parts     []*runFiles
 	watched   []watchedFolder
-	offered   bool // its output has been offered to the other replicas
-	succeeded bool // its output, if it has any, is published
+	offered   bool     // its output has been offered to the other replicas
+	succeeded bool     // its output, if it has any, is published
+	notes     []string // where the files are that were taken back
 }
 
 // runFiles is the part of a Run that concerns one library.
@@ -51,11 +59,16 @@ type runFiles struct {
 	// The task names neither the library nor a document in it. Changes may be any program's, so they are reported and never reverted.
 	implicit bool
 
+	origins map[folder.Stat]bool   // see noteOrigins; nil unless there can be deliveries
+	arrived map[string]folder.File // guarded by replica.mu: see arrivals
+
 	before folder.Listing         // set under replica.runsMu
 	kept   map[string]folder.File // versions that the run may overwrite
 	taken  map[string]folder.File // copies of the files that the run wrote
 	open   []string               // see leaveOpenFiles
 	dirs   []fsm.FileChange       // the directory entries that the run publishes
+
+	keeping folder.Keeping // set when the run is undone
 }
 
 // BeginRun waits until the folders have reached the revision at which the run was claimed, and saves a copy of each file that the
@@ -92,9 +105,9 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 		}
 	}
 	for _, r := range all {
-		// A run that declares nothing may write to any library, even one that does not publish it.
+		// A run may write to any library, even one that does not publish it.
 		_, named := writes[r.name]
-		if f := r.folder.Load(); named || f == nil || r.synced.Load() != f || r.shared.Load() || r.holdsLogs || run.declares() {
+		if f := r.folder.Load(); named || f == nil || r.synced.Load() != f || r.shared.Load() || r.holdsLogs {
 			continue
 		}
 		first := len(run.parts)
@@ -163,17 +176,12 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 		return fmt.Errorf("%s has one writer, so a task cannot publish it: let the task write another file", writes[i])
 	}
 	p := &runFiles{r: r, f: f, task: run.cfg.Task, fence: run.cfg.Fence, writes: writes, taken: map[string]folder.File{}}
-	if r.shared.Load() && len(writes) > 0 {
-		if err := r.awaitPublished(ctx, p); err != nil {
-			return err
-		}
-	}
-	if err := r.addRun(p); err != nil {
+	if err := p.awaitFiles(ctx, max(run.cfg.Patience, publishTimeout)); err != nil {
 		return err
 	}
 	run.parts = append(run.parts, p)
 	if len(writes) > 0 {
-		if err := f.BeginRun(p.fence, writes); err != nil {
+		if err := f.BeginRun(p.fence, writes, run.cfg.Program); err != nil {
 			return err
 		}
 		if err := p.keep(ctx); err != nil {
@@ -183,12 +191,43 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 	before, err := f.Stats(ctx)
 	r.runsMu.Lock()
 	defer r.runsMu.Unlock()
-	p.before = before
+	if p.before = before; run.cfg.Program && r.shared.Load() {
+		p.noteOrigins(before.Files)
+	}
+	r.releaseHeld(p)
 	return err
 }
 
-// addRun registers a run, so that no versions are installed at the paths that it may write. It fails if another run may write the
-// same paths.
+// awaitFiles registers the run once its files are neither being saved on this node nor on their way to it.
+func (p *runFiles) awaitFiles(ctx context.Context, patience time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	lacking := func() string {
+		wanted := p.r.wanted()
+		if i := slices.IndexFunc(wanted, func(file folder.File) bool { return p.mayWrite(file.Path) }); i >= 0 {
+			return wanted[i].Path
+		}
+		return ""
+	}
+	for began := time.Now(); ; {
+		if p.r.shared.Load() && len(p.writes) > 0 {
+			if err := p.r.awaitPublished(ctx, p); err != nil {
+				return err
+			}
+		}
+		if err := p.r.addRun(p); err != nil || lacking() == "" {
+			return err
+		}
+		p.r.removeRun(p)
+		for path := lacking(); path != ""; path = lacking() {
+			if poll(ctx, began) != nil {
+				return fmt.Errorf("%s has not been replicated to this node yet", path)
+			}
+		}
+	}
+}
+
+// addRun registers a run, so that no version replaces what it writes. It fails if another run may write the same paths.
 func (r *replica) addRun(p *runFiles) error {
 	r.runsMu.Lock()
 	defer r.runsMu.Unlock()
@@ -199,7 +238,7 @@ func (r *replica) addRun(p *runFiles) error {
 			}
 		}
 	}
-	r.runs[p.fence] = p
+	r.runs[p.fence], p.arrived = p, map[string]folder.File{}
 	return nil
 }
 
@@ -222,11 +261,6 @@ func (p *runFiles) mayWrite(path string) bool {
 // keep saves a copy of each file that the run may write. A file that was changed locally is restored, provided that some node has
 // its content.
 func (p *runFiles) keep(ctx context.Context) error {
-	for _, file := range p.r.wanted() {
-		if p.mayWrite(file.Path) {
-			return fmt.Errorf("%s has not been replicated to this node yet", file.Path)
-		}
-	}
 	all, changed, err := p.f.KeepPast(p.mayWrite)
 	if errors.As(err, new(*folder.SpaceError)) {
 		return fmt.Errorf("%w; a run needs a copy of each file that it declares, so a narrower --writes needs less", err)
@@ -278,15 +312,50 @@ func (e *StrayError) Error() string {
 // Permanent reports whether a retry would fail in the same way.
 func (e *StrayError) Permanent() bool { return len(e.Beside) == 0 }
 
-// unfitError means that a run has written a file that no library can have in its present form.
+// unfitError means that a run's output cannot be published, and that a retry would do harm. For example, a retry that leaves an invalid
+// file as it is would succeed without it.
 type unfitError struct{ error }
 
-// Permanent is true, because a retry that leaves the file as it is would succeed without it.
+// Permanent is always true.
 func (unfitError) Permanent() bool { return true }
 
+func (e unfitError) Unwrap() error { return e.error }
+
+// final keeps a program that has succeeded from being retried because of err, since it may have sent a mail or booked an order.
+func (run *Run) final(err error) error {
+	if err != nil && run.cfg.Program {
+		return unfitError{err}
+	}
+	return err
+}
+
+// Declares reports whether the run publishes the file with this absolute path, which must have no symbolic links.
+func (run *Run) Declares(name string) bool {
+	return slices.ContainsFunc(run.parts, func(p *runFiles) bool {
+		dir, err := filepath.EvalSymlinks(p.f.Dir())
+		path, inside := strings.CutPrefix(filepath.ToSlash(name), filepath.ToSlash(dir)+"/")
+		return err == nil && inside && p.mayWrite(path) && !Ignores(p.ignored(), path)
+	})
+}
+
+// republishFor is how long a program's publication is tried. It outlasts the minute without a network that a lease survives.
+const republishFor = 90 * time.Second
+
 // Publish distributes the files that the run wrote to the other replicas, and then calls commit to make them take effect. It does
-// not call commit if nothing has changed.
+// not call commit if nothing has changed. For a program, it repeats the publication instead of the work, and its errors are permanent.
 func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.RunFiles) (fsm.Result, error)) error {
+	var failed time.Time
+	for {
+		err := run.publish(ctx, commit)
+		failed = cmp.Or(failed, time.Now())
+		isVerdict := errors.As(err, new(interface{ Permanent() bool })) || errors.As(err, new(*fsm.Error))
+		if err == nil || !run.cfg.Program || isVerdict || time.Since(failed) >= republishFor || cadence.Sleep(ctx, retryEvery) != nil {
+			return run.final(err)
+		}
+	}
+}
+
+func (run *Run) publish(ctx context.Context, commit func(context.Context, []fsm.RunFiles) (fsm.Result, error)) error {
 	changes := map[*runFiles][]fsm.FileChange{}
 	var changed []*runFiles
 	stray := &StrayError{}
@@ -294,6 +363,7 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 		if p.implicit { // Flush has checked it.
 			continue
 		}
+		p.awaitConsumed(ctx)
 		wrote, strays, now, err := p.changed(ctx)
 		if err == nil {
 			err = p.checkVisible(now)
@@ -355,7 +425,14 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, now fol
 	if now, err = p.f.Stats(ctx); err != nil {
 		return nil, nil, now, err
 	}
-	paths := journalsAsDatabases(p.f, slices.DeleteFunc(differences(p.before.Files, now.Files), now.Skipped.Hides))
+	paths := differences(p.before.Files, now.Files)
+	for path := range p.arrivals() { // A file that has come and gone is in neither listing.
+		if !folder.IsDirEntry(path) {
+			paths = append(paths, path)
+		}
+	}
+	slices.Sort(paths)
+	paths = journalsAsDatabases(p.f, slices.DeleteFunc(slices.Compact(paths), now.Skipped.Hides))
 	shared := p.r.shared.Load()
 	ignore := p.ignored()
 	p.r.runsMu.RLock() // With the lock, another run's files are either still reserved or already installed.
@@ -368,7 +445,7 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, now fol
 		switch {
 		case untouched[path], Ignores(ignore, path), p.r.isWritten(path, p), slices.Contains(p.open, path):
 		// In a shared folder, a change that the run has not declared counts as a user's, and is left to the watcher.
-		case shared && (!p.mayWrite(path) || p.f.IsSideFile(path)):
+		case shared && (!p.mayWrite(path) || p.f.IsSideFile(path) || p.isDelivery(path)):
 		case p.mayWrite(path):
 			wrote = append(wrote, path)
 		case glob.Generated(path): // Python writes its caches next to any script that it runs.
@@ -423,12 +500,16 @@ func (p *runFiles) concurrentTasks() []string {
 }
 
 // take copies the files that the run wrote and returns the changes to publish. Each change is conditional on the version that the
-// run started with, so it cannot overwrite a concurrent publication.
+// run started with, so it cannot overwrite a concurrent publication. But the run may delete a new file that has arrived meanwhile.
 func (p *runFiles) take(ctx context.Context, wrote []string, now folder.Listing) ([]fsm.FileChange, error) {
 	var out []fsm.FileChange
-	v := p.r.libs.cfg.Node.View()
+	v, arrived := p.r.libs.cfg.Node.View(), p.arrivals()
 	for _, path := range wrote {
 		was, there := p.kept[path]
+		_, isFile := now.Files[path]
+		if file, ok := arrived[path]; ok && !there && !isFile {
+			was, there = file, !file.Deleted
+		}
 		row := v.File(p.r.id, path)
 		c := fsm.FileChange{Path: path, If: fsm.Absent}
 		// A file that was discovered in the folder has no revision in its record, so the condition uses the cluster's revision.
@@ -441,7 +522,7 @@ func (p *runFiles) take(ctx context.Context, wrote []string, now folder.Listing)
 		if there {
 			c.If = fsm.Match(was.Revision)
 		}
-		if _, isFile := now.Files[path]; !isFile {
+		if !isFile {
 			if c.Deleted = true; there {
 				out = append(out, c)
 			}
@@ -466,12 +547,13 @@ func (p *runFiles) take(ctx context.Context, wrote []string, now folder.Listing)
 }
 
 // Close ends the run and reverts the files that it changed but did not publish. If later is set, the files stay as they are until
-// the folder is next opened.
-func (run *Run) Close(later bool) {
+// the folder is next opened. The note says where the reverted files are kept.
+func (run *Run) Close(later bool) (note string) {
 	if !later {
 		run.unwatch()
 		run.end(0)
 	}
+	return strings.Join(run.notes, "\n")
 }
 
 // end makes the run's files match the cluster state at revision or later. Revision 0 means that nothing was published.
@@ -480,6 +562,7 @@ func (run *Run) end(revision uint64) {
 		if err := p.end(revision, run.succeeded); err != nil {
 			p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot clean up the files of a run yet") // cleanUpRuns tries again
 		}
+		run.notes = append(run.notes, p.keptNote()...)
 		for _, file := range p.taken {
 			p.r.release(file.Content)
 		}
@@ -534,7 +617,9 @@ func (p *runFiles) end(revision uint64, succeeded bool) error {
 func (p *runFiles) undo(ctx context.Context) error {
 	p.open = nil // The writer may be the run's own engine.
 	defer p.restoreDirs()
-	entries, err := p.undoTree(ctx)
+	p.keeping = p.f.NewKeeping()
+	p.awaitConsumed(ctx)
+	entries, err := p.undoTree(ctx, p.keeping.Aside)
 	if err != nil {
 		return err
 	}
@@ -542,13 +627,38 @@ func (p *runFiles) undo(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if p.r.shared.Load() { // The run's changes cannot be told from those of users, so the changed files are set aside.
-		return p.finish(p.withEarlierTimes(p.putOver), slices.Concat(wrote, entries), true)
+	return p.finish(p.withEarlierTimes(p.takeBack(wrote)), slices.Concat(wrote, strays, entries), p.r.shared.Load())
+}
+
+// takeBack returns a function that installs versions over the files of a failed run, and keeps those files. The ones that are not in
+// output are set aside, and so are all in a shared folder, where the run's changes cannot be told from those of users.
+func (p *runFiles) takeBack(output []string) putFunc {
+	output = slices.Sorted(slices.Values(output))
+	return func(files []folder.File) ([]folder.File, error) {
+		for i := range files {
+			files[i].KeepIn = p.keeping.Aside
+			if _, isOutput := slices.BinarySearch(output, files[i].Path); isOutput && !p.r.shared.Load() {
+				files[i].KeepIn = p.keeping.Undone
+			}
+		}
+		return p.putOver(files)
 	}
-	if err := p.f.Note(wrote, p.taken); err != nil {
-		return err
+}
+
+// keptNote names the places of the files that were taken back.
+func (p *runFiles) keptNote() (notes []string) {
+	if p.keeping == (folder.Keeping{}) {
+		return nil
 	}
-	return p.finish(p.withEarlierTimes(p.f.Put), slices.Concat(wrote, strays, entries), false)
+	n := p.r.libs.cfg.Node
+	begin := fmt.Sprintf("library %s: files were taken back, and %s", p.r.name, nameOf(n.View(), n.Self))
+	if dir := p.f.Place(p.keeping.Undone); dir != "" {
+		notes = append(notes, begin+" keeps them for a week, as far as space allows, in "+dir)
+	}
+	if dir := p.f.Place(p.keeping.Aside); dir != "" {
+		notes = append(notes, begin+" has set them aside in "+dir)
+	}
+	return notes
 }
 
 // putFunc installs versions, as Folder.Put does.
@@ -588,23 +698,19 @@ func (r *replica) removeRun(p *runFiles) {
 	r.runsMu.Lock()
 	defer r.runsMu.Unlock()
 	delete(r.runs, p.fence)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for path, held := range r.missing {
-		if held.Held && p.mayWrite(path) {
-			held.Held, held.fresh, r.worthTrying = false, true, true
-			r.notify()
-		}
-	}
+	r.releaseHeld(p)
 }
 
 // versionAfter returns the version that a path gets when the run ends. If the current one is part of another node's change that is not
-// installed yet, it is the one from before the run. The caller holds r.mu.
+// installed yet, it is the one that was installed last. The caller holds r.mu.
 func (p *runFiles) versionAfter(v fsm.View, path string, disk uint64) (_ folder.File, ok bool) {
 	row, later := v.File(p.r.id, path), p.r.missing[path]
 	isAwaited := later != nil && len(later.links) > 0 && later.From != disk
 	isOwn := row != nil && row.Modified > p.fence && fileOf(row).From == disk // The run has published over another node's touch.
 	if isAwaited && !isOwn {
+		if was, ok := p.arrived[path]; ok {
+			return was, true
+		}
 		if was, ok := p.kept[path]; ok {
 			return was, true
 		}
@@ -616,7 +722,7 @@ func (p *runFiles) versionAfter(v fsm.View, path string, disk uint64) (_ folder.
 	return folder.File{Path: path, Revision: v.Revision(), Deleted: true}, true
 }
 
-// finish unregisters the run and installs the cluster's versions of paths. The local files that these versions replace are set aside,
+// finish unregisters the run and installs the cluster's versions of paths. The local files that these versions replace are kept,
 // unless Folder.Note has recorded them. If last is set, the run's record is deleted, so that its files are not checked again.
 func (p *runFiles) finish(put putFunc, paths []string, last bool) error {
 	r := p.r
@@ -672,6 +778,9 @@ func (r *replica) cleanUpRuns(ctx context.Context, f *folder.Folder) error {
 		// A shared folder is checked only once, because later changes to these files may be those of users.
 		err = errors.Join(err, p.cleanUp(ctx, r.shared.Load() || !now.Before(r.loop.recheckUntil[fence])))
 		r.removeRun(p)
+		if notes := p.keptNote(); len(notes) > 0 && r.libs.cfg.Note != nil {
+			r.libs.cfg.Note(fence, strings.Join(notes, "\n"))
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("clean up the files of an unfinished run: %w", err)
@@ -718,17 +827,20 @@ func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 			}
 		}
 	}
-	// Note lets the files be discarded. A shared folder skips it, because a user may have written them, so they must be set aside.
-	if !p.r.shared.Load() {
-		if err := p.f.Note(slices.DeleteFunc(slices.Clone(wrote), folder.IsDirEntry), nil); err != nil {
+	if p.r.shared.Load() && p.f.IsProgram(p.fence) {
+		recorded, err := p.f.Recorded(slices.Collect(maps.Keys(p.kept)))
+		if err != nil {
 			return err
 		}
+		p.noteOrigins(recorded)
 	}
 	unindexedOutput, err := p.unindexedOutput(there)
-	if err != nil || len(wrote)+len(unindexedOutput) == 0 && !last {
+	paths := slices.DeleteFunc(slices.Concat(wrote, unindexedOutput), p.isDelivery)
+	if err != nil || len(paths) == 0 && !last {
 		return err
 	}
-	return p.finish(p.putOver, append(wrote, unindexedOutput...), last)
+	p.keeping = p.f.NewKeeping()
+	return p.finish(p.takeBack(wrote), paths, last)
 }
 
 // unindexedOutput returns the unindexed files that the run may have created, judging by their modification times. They have no record

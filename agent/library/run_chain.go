@@ -53,6 +53,9 @@ type unpublished struct {
 	foreign bool   // it waits for another run that is still working
 	sending bool   // it is being published, or waits for a worker
 	refused string // why the library rejects it
+	waits   bool   // it is held back for a run
+	heldFor string // that run's task, unless it has declared the file
+	others  bool   // it is a delivery, which fails no run
 	unfit   string // why the file cannot be published, regardless of the library's limits
 }
 
@@ -62,7 +65,10 @@ func (w *watcher) noteScan(began time.Time) {
 	for path, s := range w.seen {
 		u := unpublished{
 			since: s.changedAt(), open: s.open, deleted: s.Gone, foreign: s.foreign, sending: w.busy[path] || w.batches == maxBatches,
-			unfit: s.withheld,
+			unfit: s.withheld, waits: s.held || s.reserved, others: s.delivery,
+		}
+		if s.held {
+			u.heldFor = s.heldFor
 		}
 		if s.badName {
 			u.unfit = s.refused
@@ -115,7 +121,7 @@ func (run *Run) watch(ctx context.Context, all []*replica) error {
 				return err
 			}
 		}
-		w := watchedFolder{r, f, &runWindow{began: time.Now()}, f.Complete()}
+		w := watchedFolder{r, f, &runWindow{began: time.Now(), task: run.cfg.Task, program: run.cfg.Program}, f.Complete()}
 		if run.watched = append(run.watched, w); !declares {
 			r.mu.Lock()
 			r.changes.windows = append(r.changes.windows, w.window)
@@ -146,8 +152,8 @@ func (r *replica) scannedAfter(at time.Time) bool {
 
 // Flush waits until the undeclared changes that were made to this node's shared folders during the run are published. Call it when
 // the work has ended. If the work has succeeded and the task declares no files, it fails unless they are published. note names the files
-// that it did not wait for, or the copy of a failed run's logs.
-// Changes to libraries that are not writable are an error only if the task has dependents.
+// that it did not wait for. The undeclared changes of a program, and those to libraries that are not writable, are an error only if the
+// task has dependents and declares no files.
 func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note string, err error) {
 	defer run.unwatch()
 	ended, strict := time.Now(), succeeded && !run.declares()
@@ -159,8 +165,12 @@ func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note 
 	var notes []string
 	for _, w := range run.watched {
 		left, err := w.flush(ctx, run.cfg, strict)
-		if strict && err != nil {
-			return "", fmt.Errorf("library %s: %w", w.r.name, err)
+		switch {
+		case !strict || err == nil:
+		case hasDependents || !run.cfg.Program:
+			return "", run.final(fmt.Errorf("library %s: %w", w.r.name, err))
+		default:
+			notes = append(notes, "library "+w.r.name+": "+err.Error())
 		}
 		if left.files > 0 && succeeded && !w.r.isUnrelated(run.cfg.Task) {
 			notes = append(notes, "library "+w.r.name+": "+left.text("not published"))
@@ -169,39 +179,17 @@ func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note 
 	for _, p := range run.parts {
 		if succeeded {
 			notes = append(notes, p.leaveOpenFiles()...)
-		} else {
-			notes = append(notes, p.saveLogs(ctx)...)
 		}
 		if !succeeded || !p.implicit || p.before.Files == nil {
 			continue
 		}
-		if err := p.checkUnchanged(ctx); err != nil && hasDependents {
-			return "", fmt.Errorf("library %s: %w", p.r.name, err)
+		if err := p.checkUnchanged(ctx); err != nil && hasDependents && !run.declares() {
+			return "", run.final(fmt.Errorf("library %s: %w", p.r.name, err))
 		} else if err != nil {
 			notes = append(notes, "library "+p.r.name+": "+err.Error())
 		}
 	}
 	return strings.Join(notes, "\n"), nil
-}
-
-// saveLogs keeps the ends of a failed run's logs, which may be the only record of its error, and returns a note about them. They do not
-// go into the run's output, because more people can read that than the library.
-func (p *runFiles) saveLogs(ctx context.Context) (notes []string) {
-	if p.implicit || p.before.Files == nil { // Nothing is rolled back.
-		return nil
-	}
-	var saved string
-	wrote, _, _, err := p.changed(ctx)
-	if err == nil {
-		saved, err = p.f.SaveLogs(p.task, wrote)
-	}
-	if err != nil && ctx.Err() == nil {
-		p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot save the logs of a failed run")
-	}
-	if err != nil || saved == "" {
-		return nil
-	}
-	return []string{"the run's logs are rolled back; their last lines are in " + saved + " on its node"}
 }
 
 // leaveOpenFiles leaves to the watcher the declared files in a shared folder that are still open for writing, such as a person's upload,
@@ -212,7 +200,7 @@ func (p *runFiles) leaveOpenFiles() (notes []string) {
 	p.r.mu.Unlock()
 	var left tally
 	for path, is := range changed {
-		isOutput := is.unfit == "" && p.mayWrite(path) // Opening a pipe would block.
+		isOutput := is.unfit == "" && p.mayWrite(path) && !p.isDelivery(path) // Opening a pipe would block.
 		if !isOutput || slices.Contains(p.writes, fsm.FoldPath(path)) || p.f.IsUsableWhileOpen(path) {
 			continue
 		}
@@ -267,7 +255,7 @@ func (w watchedFolder) madeDuring(cfg RunConfig, strict bool) (out map[string]un
 	_, noted := w.r.changes.goneDuring[cfg.Task]
 	out = map[string]unpublished{}
 	for path, u := range w.r.changes.byPath {
-		if w.r.isWritten(path, nil) {
+		if w.r.isReserved(path) {
 			continue
 		}
 		inherited := u.deleted && (noted || cfg.failedBefore(n.Self, fsm.StampOf(now.Add(-time.Since(u.since)))))
@@ -298,6 +286,7 @@ type flushState struct {
 // changes from those of users, but a file that changes after the run has ended belongs to another program.
 func review(awaited, now map[string]unpublished, left *tally, strict bool, waited time.Duration) (s flushState) {
 	for path, was := range awaited {
+		strict := strict && !was.others // A delivery is awaited briefly, because the run may have asked a server to write it.
 		switch is, pending := now[path]; {
 		case !pending: // The change has been published or undone, so the wait for it is over.
 			s.progress = true
@@ -305,6 +294,8 @@ func review(awaited, now map[string]unpublished, left *tally, strict bool, waite
 			left.add(path, "a program is still writing it")
 		case !strict && is.unfit+is.refused != "":
 			left.add(path, cmp.Or(is.unfit, is.refused))
+		case was.others && waited >= publishTimeout && !is.sending:
+			left.add(path, "")
 		case is.foreign:
 			left.add(path, "it waits for the end of another run")
 		case is.unfit != "" && waited >= closeGrace:
@@ -381,7 +372,7 @@ func (w watchedFolder) checkConflicts(made map[string]unpublished) error {
 	all, _ := w.f.Aside() //nolint:errcheck // Status reports it
 	v, began := w.r.libs.cfg.Node.View(), w.r.libs.cfg.Node.Now().Add(-time.Since(w.window.began)).Truncate(time.Second)
 	for _, a := range all {
-		if a.At.Before(began) || w.r.hasOneWriter(a.Path) || folder.IsLog(a.Path) {
+		if a.At.Before(began) || w.r.hasOneWriter(a.Path) || folder.IsLog(a.Path) || made[a.Path].others {
 			continue
 		}
 		_, lost := made[a.Path]

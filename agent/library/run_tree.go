@@ -137,7 +137,7 @@ func (p *runFiles) removedEntries(v fsm.View, now folder.Listing) (out []string)
 
 // undoTree takes away the links and the empty directories that a failed run has made. The next run would otherwise find a link in place,
 // and succeed without it. undoTree returns the directory entries that must be installed again.
-func (p *runFiles) undoTree(ctx context.Context) (entries []string, _ error) {
+func (p *runFiles) undoTree(ctx context.Context, keepIn string) (entries []string, _ error) {
 	_, _, now, err := p.changed(ctx)
 	if err != nil {
 		return nil, err
@@ -156,7 +156,7 @@ func (p *runFiles) undoTree(ctx context.Context) (entries []string, _ error) {
 			dirs = append(dirs, dir)
 		}
 	}
-	if err := p.f.Discard(special, dirs); err != nil { // The files must be restored anyway.
+	if err := p.f.Discard(special, dirs, keepIn); err != nil { // The files must be restored anyway.
 		p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot set aside a link that a failed run has made")
 	}
 	return p.removedEntries(v, now), nil

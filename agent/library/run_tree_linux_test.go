@@ -120,22 +120,17 @@ func TestFailedRunLeavesNoLinkBesideItsPatternAndKeepsAnUnpublishedDirectory(t *
 	})
 }
 
-func TestFailedRunKeepsTheEndOfItsLogAndSaysWhere(t *testing.T) {
+func TestFailedRunKeepsItsLogAndSaysWhere(t *testing.T) {
 	forBothModes(t, func(t *testing.T, mode string) {
 		_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"out/job.log": "started"})
 		a, before := all[0], treeAt(t, all[0].dir)
 		for _, cause := range []string{"the database refused", "no input"} {
 			run := a.beginTask("out/")
-			a.write("out/job.log", strings.Repeat("row\n", 50_000)+cause)
-			a.write("out/rows.csv", "half")
-			note, err := run.Flush(t.Context(), false, false)
-			testkit.OK(t, err)
-			run.Close(false)
+			a.write("out/job.log", cause)
+			note := run.Close(false)
 			sleepAndSettle(30 * time.Second)
-			_, where, _ := strings.Cut(strings.TrimSuffix(note, " on its node"), " are in ")
-			saved, err := os.ReadFile(where)
-			if !strings.HasSuffix(string(saved), cause) || len(saved) > 65<<10 {
-				t.Errorf("the note %q leads to %d bytes, %v; want the last 64 KiB, ending with %q", note, len(saved), err, cause)
+			if got := strings.Join(textsAtPlaces(t, note), ", "); got != cause {
+				t.Errorf("the note %q leads to %q, want %q", note, got, cause)
 			}
 			wantTrees(t, all, before)
 		}

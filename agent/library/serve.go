@@ -30,6 +30,7 @@ import (
 //	POST /missing/LIBRARY       takes [ID ...]; returns the IDs that this node lacks
 //	GET  /aside/LIBRARY?path=P  returns the versions of that file that were set aside
 //	GET  /unpublished/LIBRARY   returns the paths with changes that are not published
+//	GET  /held/LIBRARY/REVISION returns what is held back for task runs; older agents respond with 404
 //	POST /offer                 takes a staged publication; returns JSON lines with the progress and finally the result
 
 // Limits and constants of the protocol.
@@ -71,6 +72,7 @@ func (l *Libraries) Serve(ctx context.Context) error {
 	mux.HandleFunc("POST /missing/{library}", l.serveMissing)
 	mux.HandleFunc("GET /aside/{library}", l.serveAside)
 	mux.HandleFunc("GET /unpublished/{library}", l.serveUnpublished)
+	mux.HandleFunc("GET /held/{library}/{revision}", l.serveHeld)
 	mux.HandleFunc("POST /offer", l.serveOffer)
 	base, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()

@@ -149,6 +149,8 @@ func (r *replica) watch(ctx context.Context) {
 			w.cancel()
 			w.sending.Wait()
 			w.closeFrom()
+			clear(w.busy)
+			w.noteSending()
 			w = nil
 		}
 	}

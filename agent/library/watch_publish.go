@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"io/fs"
+	"maps"
 	"slices"
 	"time"
 
@@ -56,6 +57,7 @@ func (w *watcher) begin(due [][]*pendingChange) error {
 	flush := func() {
 		if full := b; len(full.all) > 0 {
 			w.batches++
+			w.noteSending()
 			w.sending.Go(func() {
 				full.results, full.err = w.publish(full.work)
 				w.sent <- full
@@ -130,6 +132,7 @@ func (w *watcher) settle(b batch) {
 			}
 		}
 	}
+	w.noteSending()
 	if w.pause = min(max(2*w.pause, retryEvery), time.Minute); b.err == nil {
 		w.pause = 0
 	}
@@ -216,10 +219,7 @@ type proposal struct {
 func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	v := w.r.libs.cfg.Node.View()
 	is := v.File(w.r.id, p.Path)
-	w.r.runsMu.RLock()
-	written := w.r.isWritten(p.Path, nil)
-	w.r.runsMu.RUnlock()
-	if written || outdated(p.Base, is) {
+	if w.isReserved(p.Path) || outdated(p.Base, is) {
 		p.result.idle = true
 		return false, nil
 	}
@@ -251,6 +251,10 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 		p.result.spoiled = true // A program has begun to save the file again, so the copy may be incomplete.
 		w.r.release(p.file.Content)
 		return false, nil
+	case w.isReserved(p.Path): // A run has replaced a delivery just before the copy.
+		w.r.release(p.file.Content)
+		p.result.idle = true
+		return false, nil
 	// For example, the file has just been changed back to the published version.
 	case isUnchanged(w.f, p.file, p.Base, p.Was):
 		w.r.release(p.file.Content)
@@ -266,6 +270,19 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	p.change.Content, p.change.Size = fsm.Content(p.file.Content), p.file.Size
 	p.change.Changed, p.change.Executable = modifiedStamp(p.file), p.file.Executable
 	return true, nil
+}
+
+func (w *watcher) isReserved(path string) bool {
+	w.r.runsMu.RLock()
+	defer w.r.runsMu.RUnlock()
+	return w.r.isReserved(path)
+}
+
+// noteSending tells runs which paths are being published.
+func (w *watcher) noteSending() {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	w.r.changes.sending = slices.Collect(maps.Keys(w.busy))
 }
 
 // isUnchanged reports whether a copied file is still the version base, whose file had the metadata was.

@@ -14,7 +14,7 @@ import (
 // A scan sees the replacement of a data set as unrelated deletions and new files. If one half were published alone, other nodes would
 // have both sets or neither. So the watcher publishes together:
 //
-//   - what changes during a run that does not declare its files, once that run's work has ended;
+//   - what changes during a run that does not declare its files, once that run's work has ended, except for deliveries;
 //   - the deletions that needed confirmation, and the changed files of the same kind;
 //   - any other deletion in a directory, and the files of the same kind that change at about the same time.
 
@@ -25,8 +25,15 @@ func kindOf(name string) string { return topOf(name) + "/" + path.Ext(name) }
 type runWindow struct {
 	began, ended time.Time // ended is zero while the run works
 	closed       time.Time // when a whole scan had found all of the run's changes
-	chained      bool      // other tasks depend on the run
-	putBack      bool      // an operator has undone changes that were made during the run
+	task         string
+	program      bool // see RunConfig.Program
+	chained      bool // other tasks depend on the run
+	putBack      bool // an operator has undone changes that were made during the run
+}
+
+// includes reports whether a change that was first seen at a time may be the run's.
+func (run *runWindow) includes(seen time.Time) bool {
+	return !seen.Before(run.began) && (run.closed.IsZero() || !seen.After(run.closed))
 }
 
 // membership says which other changes a pendingChange is published with.
@@ -34,6 +41,8 @@ type membership struct {
 	reserved bool      // a run has declared the file, and publishes it itself
 	run      time.Time // when the first run began during which it was made; zero if there was none
 	held     bool      // it waits for a run that is still working
+	heldFor  string    // the task of that run
+	delivery bool      // it is a new file of another owner, made while only programs ran
 	heldAt   time.Time // when it was last held
 	foreign  bool      // no run that has ended waits for it
 	guarded  bool      // it is part of a replacement that has needed confirmation
@@ -101,12 +110,14 @@ func (w *watcher) markRuns(whole, now time.Time) {
 	}
 	byDir := map[string][]*pendingChange{}
 	for path, s := range w.seen {
-		s.reserved, s.held, s.foreign = r.isWritten(path, nil), false, false
-		i := slices.IndexFunc(r.changes.windows, func(run *runWindow) bool {
-			return !s.since.Before(run.began) && (run.closed.IsZero() || !s.since.After(run.closed))
-		})
+		s.reserved, s.held, s.foreign = r.isReserved(path), false, false
+		i := slices.IndexFunc(r.changes.windows, func(run *runWindow) bool { return run.includes(s.since) })
+		byEngine := func(run *runWindow) bool { return run.includes(s.since) && !run.program }
+		if i >= 0 && s.run.IsZero() && s.isNew() && !slices.ContainsFunc(r.changes.windows, byEngine) {
+			_, s.delivery = w.f.OfOtherOwner(path)
+		}
 		// A run that is about to overwrite a file cannot begin until that is published.
-		if s.isAlone() || slices.ContainsFunc(r.changes.starting, func(p *runFiles) bool { return p.mayWrite(path) }) {
+		if s.isAlone() || s.delivery || slices.ContainsFunc(r.changes.starting, func(p *runFiles) bool { return p.mayWrite(path) }) {
 			s.run = time.Time{}
 		} else if i >= 0 && s.run.IsZero() {
 			s.run = r.changes.windows[i].began
@@ -130,13 +141,14 @@ func holdForRuns(all []*pendingChange, windows []*runWindow, now time.Time) {
 		}
 		reshaped = reshaped || s.Gone || s.isNew()
 	}
-	working, awaited, late := false, false, false
+	var working *runWindow
+	awaited, late := false, false
 	for _, run := range windows {
 		during := func(s *pendingChange) bool { return !s.since.Before(run.began) && !s.since.After(run.closed) }
 		switch {
 		case last.Before(run.began):
 		case run.closed.IsZero():
-			working = true
+			working = run
 		// Any change during the run may be its output. If a file has changed before and after the run, only a chain must be sure.
 		case slices.ContainsFunc(all, during), !first.After(run.closed) && (run.chained || !first.Before(run.began)):
 			awaited, late = true, late || now.Sub(run.closed) >= maxUnstable
@@ -148,8 +160,8 @@ func holdForRuns(all []*pendingChange, windows []*runWindow, now time.Time) {
 		hold = quiet < stableDeleted && !late
 	}
 	for _, s := range all {
-		if s.held = working && (hold || now.Sub(s.since) < stableDeleted); s.held {
-			s.heldAt, s.foreign = now, !awaited
+		if s.held = working != nil && (hold || now.Sub(s.since) < stableDeleted); s.held {
+			s.heldAt, s.heldFor, s.foreign = now, working.task, !awaited
 		}
 	}
 }
@@ -172,7 +184,7 @@ func joinSets(u unions[*pendingChange], all []*pendingChange) {
 		at, replaces := deleted[k.kind]
 		s.blocked = ""
 		switch {
-		case s.isAlone(), s.held:
+		case s.isAlone(), s.held, s.delivery:
 			continue
 		case !s.run.IsZero() && !replaces: // Files that an earlier run has left unpublished must not hold back those of later runs.
 			k.run = s.run
@@ -249,7 +261,8 @@ func guardReplacement(seen map[string]*pendingChange, lost []string) (others []s
 	}
 	for path, s := range seen {
 		out, _ := s.output()
-		if !s.Gone && (kinds[kindOf(path)] || outputs[out]) && !renamed[path] && !s.isAlone() && !s.NeedsHash() && !folder.IsDirEntry(path) {
+		belongs := (kinds[kindOf(path)] || outputs[out]) && !renamed[path] && !s.isAlone() && !s.delivery
+		if !s.Gone && belongs && !s.NeedsHash() && !folder.IsDirEntry(path) {
 			s.guarded, others = true, append(others, path)
 		}
 	}

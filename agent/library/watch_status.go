@@ -68,6 +68,7 @@ type changes struct {
 	scans       int
 	pending     []string // files that are not published yet
 	differing   []string // up to maxMissing files that a backup would lack, including refused and withheld ones
+	sending     []string // files that are being published; replaced, and never modified
 	written     []string // changed files with one writer
 	refused     []Refused
 	unpublished tally // changes that are overdue or refused
@@ -297,13 +298,11 @@ func (r *replica) reinstall(f *folder.Folder, paths []string) error {
 	return f.Forget(paths)
 }
 
-// publishTimeout is how long a run waits for users' changes to its files to be published.
+// publishTimeout is how long a run waits for files that it probably does not need.
 const publishTimeout = 30 * time.Second
 
 // awaitPublished waits until all local changes to the paths that a run may write are published, so that it does not overwrite them.
 func (r *replica) awaitPublished(ctx context.Context, p *runFiles) error {
-	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
-	defer cancel()
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -326,7 +325,9 @@ func (r *replica) awaitPublished(ctx context.Context, p *runFiles) error {
 		if looked && at < 0 {
 			return nil
 		}
-		r.requestScan()
+		if !looked { // The watcher keeps scanning for as long as a change is pending.
+			r.requestScan()
+		}
 		select {
 		case <-time.After(scanMin):
 		case <-ctx.Done():

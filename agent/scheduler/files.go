@@ -34,8 +34,11 @@ type FileChanges interface {
 	// them take effect. If nothing changed, it does not call commit. If the error has a Permanent() method that returns true,
 	// another attempt cannot succeed.
 	Publish(ctx context.Context, commit func(context.Context, []fsm.RunFiles) (fsm.Result, error)) error
-	// Close reverts all uncommitted changes. If later is true, it leaves that to the node's next start.
-	Close(later bool)
+	// Close reverts all uncommitted changes. If later is true, it leaves that to the node's next start. The note says where the
+	// reverted files are kept.
+	Close(later bool) (note string)
+	// Declares reports whether the job would publish the file with this absolute path.
+	Declares(name string) bool
 }
 
 // filesOf returns the files that a task's runs may change: those that the task declares, or else its document if that is in a

@@ -110,6 +110,8 @@ type changes struct {
 	err    error
 	files  []fsm.RunFiles // empty if nothing changed
 	closed int
+	kept   string // the note of Close
+	open   string // a file that a killed child of the program had open
 }
 
 func (c *changes) Publish(ctx context.Context, commit func(context.Context, []fsm.RunFiles) (fsm.Result, error)) error {
@@ -123,7 +125,12 @@ func (c *changes) Publish(ctx context.Context, commit func(context.Context, []fs
 
 func (c *changes) Flush(context.Context, bool, bool) (string, error) { return "", nil }
 
-func (c *changes) Close(bool) { c.closed++ }
+func (c *changes) Close(bool) string {
+	c.closed++
+	return c.kept
+}
+
+func (c *changes) Declares(name string) bool { return name == "/docs/a" }
 
 type permanent struct{ error }
 
@@ -141,6 +148,9 @@ func TestRunPublishesItsFilesOnlyOnSuccess(t *testing.T) {
 		{"published", changes{pause: 5 * time.Minute, files: make([]fsm.RunFiles, 1)}, nil, fsm.OccurrenceSucceeded, "on only 1 of 2 disks"},
 		{"nothing changed", changes{}, nil, fsm.OccurrenceSucceeded, ""},
 		{"it changed what it may not", changes{err: permanent{errors.New("strays")}}, nil, fsm.OccurrenceFailed, "strays"},
+		{"its files are kept", changes{kept: "they are in /docs"}, errors.New("no source"), fsm.OccurrenceFailed, "they are in /docs"},
+		{"a killed child used a declared file", changes{open: "/docs/a"}, nil, fsm.OccurrenceFailed, "killed while it had /docs/a open"},
+		{"a killed child used another file", changes{open: "/tmp/a"}, nil, fsm.OccurrenceSucceeded, ""},
 		{"the work failed", changes{err: errors.New("nobody publishes")}, errors.New("no source"), fsm.OccurrenceFailed, "no source"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -156,7 +166,9 @@ func TestRunPublishesItsFilesOnlyOnSuccess(t *testing.T) {
 						Publication: fsm.Publication{ID: fsm.PublicationID{1}, Files: 1, Disks: []uint64{disk}}}
 				}
 				m.files = func(Job) FileChanges { return &is }
-				m.work = func(context.Context, Job) Outcome { return Outcome{Err: test.work, Permanent: true} }
+				m.work = func(context.Context, Job) Outcome {
+					return Outcome{Err: test.work, Permanent: test.work != nil, LeftOpen: []string{is.open}}
+				}
 				task := one("sales")
 				task.Timeout = time.Minute
 				c.put(task)

@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -42,6 +43,10 @@ type Job struct {
 	Files     JobFiles          // the library files that the job may change
 	Earlier   []*fsm.Occurrence // the runs whose files the job may read
 	Dependent bool              // another task has started the run
+	Patience  time.Duration     // how long it may wait for its files before the work begins
+
+	// Lease is when the lease ends. The job's context ends then too, unless this process hangs.
+	Lease *supervise.Deadline
 }
 
 // Outcome is how a job ended.
@@ -51,6 +56,7 @@ type Outcome struct {
 	Output    string        // at most fsm.MaxOutputBytes of it are recorded
 	Err       error         // nil: succeeded
 	Permanent bool          // with Err: another attempt cannot succeed
+	LeftOpen  []string      // absolute paths of the files that background processes had open when they were killed
 }
 
 // Config holds the parameters of New. Store, Self, Peers and Run are required.
@@ -84,7 +90,7 @@ type Config struct {
 	Run func(context.Context, Job) Outcome
 
 	// Note adds a remark about a job's files to the output that Run has stored. It may be nil.
-	Note func(j Job, text string)
+	Note func(fence uint64, text string)
 
 	// Files prepares this node's library replicas for a job, after the start is committed and before Run. It may return nil if
 	// there is nothing to prepare. Files itself may be nil.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -162,12 +163,16 @@ func (w *worker) forgetEnded(mine []*fsm.Occurrence) slotUse {
 
 func (w *worker) newJob(v fsm.View, o *fsm.Occurrence, t *fsm.Task) *job {
 	j := &job{Scheduler: w.Scheduler, recordCtx: w.recordCtx, id: o.ID(), ended: make(chan jobState, 1), Job: Job{
-		Task: o.Task, Due: o.Due.Time(), Attempt: o.Attempt, Fence: o.Fence, Engine: o.Engine,
+		Task: o.Task, Due: o.Due.Time(), Attempt: o.Attempt, Fence: o.Fence, Engine: o.Engine, Lease: new(supervise.Deadline),
 	}}
 	if t != nil {
 		j.Document, j.Timeout, j.Zone = t.Document, t.Timeout, t.Zone
 		j.Action, j.Call, j.Program, j.Values = t.Action, t.Call, t.Program, o.Values
 		j.Files, j.Earlier, j.Dependent = filesOf(v, t), earlierRuns(v, t), isDependent(o)
+		j.Patience = t.CatchUp
+		if i := slices.IndexFunc(o.History, func(a fsm.Attempt) bool { return a.Started != 0 }); i >= 0 { // All attempts share it.
+			j.Patience -= v.At().Sub(o.History[i].Started.Time())
+		}
 	}
 	j.log = w.log.With().Str(logs.Task, j.Task).Time(logs.Due, j.Due).Int(logs.Attempt, j.Attempt).Str(logs.Engine, j.Engine).Logger()
 	return j
@@ -297,8 +302,20 @@ func (j *job) launch(node context.Context, sent time.Time) (out Outcome, publish
 	if files == nil {
 		return j.work(ctx, endLease), false
 	}
-	defer func() { files.Close(errors.Is(context.Cause(ctx), errStopped)) }()
-	if out = j.work(ctx, endLease); out.Err == nil {
+	out, published = j.publish(ctx, files, j.work(ctx, endLease), endLease)
+	if note := files.Close(errors.Is(context.Cause(ctx), errStopped)); note != "" {
+		out.Output = j.withNote(note, out.Output)
+	}
+	return out, published
+}
+
+// publish publishes the files of work that has ended with out. Its results are those of launch.
+func (j *job) publish(ctx context.Context, files FileChanges, out Outcome, endLease func()) (_ Outcome, published bool) {
+	// The file may be incomplete. A retry would repeat the program's other effects, and end in the same way.
+	if i := slices.IndexFunc(out.LeftOpen, files.Declares); i >= 0 && out.Err == nil {
+		out.Err, out.Permanent = fmt.Errorf("a background process was killed while it had %s open", out.LeftOpen[i]), true
+	}
+	if out.Err == nil {
 		j.awaitQuorum(ctx)
 	}
 	// A failed run is flushed too. Otherwise its files could be published after its retry's have been written, and displace them.
@@ -340,7 +357,7 @@ func (j *job) unpublished(o Outcome, err error) Outcome {
 // because that is what operators read.
 func (j *job) withNote(note, output string) string {
 	if j.cfg.Note != nil {
-		j.cfg.Note(j.Job, note)
+		j.cfg.Note(j.Fence, note)
 	}
 	return note + "\n" + output
 }

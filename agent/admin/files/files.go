@@ -81,6 +81,7 @@ type Files interface {
 	Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error)
 	SetAside(ctx context.Context, library uint64, path string) map[peer.ID][]folder.Aside
 	Unpublished(ctx context.Context, library uint64) (paths []string, silent []peer.ID)
+	Held(ctx context.Context, library, revision uint64, nodes []peer.ID) []library.HeldFile
 }
 
 func (h *handlers) libraryRoutes() []rest.Route {
@@ -115,6 +116,8 @@ func (h *handlers) libraryRoutes() []rest.Route {
 			rest.WithScope, rest.WithFallback, rest.WithTables(tables), rest.WithPages, rest.WithQuery("past", "include old versions")),
 		rest.ShowRoute(one+"/unpublished", fsm.RoleAuthor, "List the files with changes that a replica has not published",
 			h.listUnpublished, rest.WithScope, rest.WithFallback),
+		rest.ShowRoute(one+"/held", fsm.RoleViewer, "List the files that nodes hold back for task runs",
+			h.listHeld, rest.WithScope, rest.WithFallback),
 		rest.ShowRoute(one+"/files/{path...}", fsm.RoleViewer, "List the versions of a file, newest first",
 			h.showFile, rest.WithScope, rest.WithFallback, rest.WithTables(tables)),
 		fileRoute(http.MethodGet, one+"/content/{path...}", "Download a file",
@@ -146,6 +149,31 @@ func (h *handlers) listUnpublished(c *rest.Call, v fsm.View) (api.List[string], 
 	paths, silent := h.Files.Unpublished(c.BoundedContext(), row.ID())
 	paths = slices.DeleteFunc(paths, func(path string) bool { return !c.Caller.Scope.IncludesFile(row.Name, path) })
 	return api.List[string]{Items: rest.NonNil(paths), Missing: rest.RefsOf(v, silent)}, nil
+}
+
+func (h *handlers) listHeld(c *rest.Call, v fsm.View) (api.List[api.HeldFile], error) {
+	row, err := libraryIn(v, c.Request.PathValue("name"))
+	if err != nil {
+		return api.List[api.HeldFile]{}, err
+	}
+	return api.List[api.HeldFile]{Items: rest.NonNil(h.heldFiles(c, v, row, row.Latest))}, nil
+}
+
+// heldFiles returns what the nodes with runs hold back once they have reached a revision, as far as the caller may see it.
+func (h *handlers) heldFiles(c *rest.Call, v fsm.View, row *fsm.Library, revision uint64) (out []api.HeldFile) {
+	var nodes []peer.ID
+	alive := aliveNodes(c)
+	for _, replica := range v.Carriers(row.ID()) {
+		if alive[replica.Node] && len(v.RunsOn(replica.Node)) > 0 {
+			nodes = append(nodes, replica.Node)
+		}
+	}
+	for _, f := range h.Files.Held(c.Ctx, row.ID(), revision, nodes) {
+		if c.Caller.Scope.IncludesFile(row.Name, f.Path) {
+			out = append(out, api.HeldFile{Node: rest.RefOf(v, f.Node), Path: f.Path, Task: f.Task, Revision: f.Revision})
+		}
+	}
+	return out
 }
 
 func listLibraries(c *rest.Call) (api.List[api.Library], error) {
@@ -492,7 +520,7 @@ func replicaWarnings(s overview.State, l *fsm.Library, c *fsm.Carrier) (out []ap
 	for i, reported := range all {
 		next := "run usher library status " + l.Name + " on " + node
 		if reported.Code == api.WarnLibrarySetAside {
-			next += ", copy what you need, and delete the files below " + c.Folder + "/" + fsm.OwnFolder + "/aside"
+			next += ", and as root copy what you need and delete the files below " + c.Folder + "/" + fsm.OwnFolder + "/aside"
 		}
 		w := overview.NewWarning(reported.Code, api.WarningObject{Kind: "library", Name: l.Name},
 			fmt.Sprintf("library %s on node %s: %s", l.Name, node, reported.Text), next)

@@ -218,8 +218,11 @@ func (h *handlers) publishNow(c *rest.Call, row *fsm.Library, changes []fsm.File
 	for _, o := range out.Open {
 		open = append(open, api.OpenFile{Node: rest.RefOf(c.View, o.Node), Path: o.Path})
 	}
+	held := h.heldFiles(c, c.Backend().View(), row, out.Revision)
+	held = slices.DeleteFunc(held, func(f api.HeldFile) bool { return f.Revision != out.Revision })
 	return api.Published{
 		Files: out.Files, Bytes: out.Bytes, Nodes: rest.RefsOf(c.View, out.Nodes), Copies: out.Copies, At: out.Revision, Open: open,
+		Held: slices.CompactFunc(held, func(a, b api.HeldFile) bool { return a.Node == b.Node }),
 	}, nil
 }
 

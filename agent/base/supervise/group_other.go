@@ -14,7 +14,7 @@ type group struct {
 }
 
 // startGroup starts cmd as the leader of a process group.
-func startGroup(cmd *exec.Cmd) (*group, error) {
+func startGroup(cmd *exec.Cmd, _ Options) (*group, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return nil, err
@@ -29,4 +29,5 @@ func (g *group) wait() error                  { return g.cmd.Wait() }
 func (g *group) terminate(sig syscall.Signal) { _ = syscall.Kill(-g.id, sig) }
 func (g *group) kill()                        { _ = syscall.Kill(-g.id, syscall.SIGKILL) }
 func (g *group) alive() bool                  { return syscall.Kill(-g.id, 0) == nil }
+func (g *group) processes() []Process         { return []Process{{Name: "its process group"}} }
 func (g *group) close()                       {}

@@ -26,7 +26,7 @@ type group struct {
 var resumeProcess = windows.NewLazySystemDLL("ntdll.dll").NewProc("NtResumeProcess")
 
 // startGroup starts cmd in a job. The program is suspended until it has joined, so that all of its children are in the job too.
-func startGroup(cmd *exec.Cmd) (*group, error) {
+func startGroup(cmd *exec.Cmd, _ Options) (*group, error) {
 	// The program gets its own hidden console, which uses the OEM code page and does not receive the agent's Ctrl-C.
 	cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: windows.CREATE_SUSPENDED | windows.CREATE_NO_WINDOW}
 	if err := wrapBatch(cmd); err != nil {
@@ -70,7 +70,8 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 func (g *group) wait() error              { return g.cmd.Wait() }
 func (g *group) terminate(syscall.Signal) { g.kill() }
 func (g *group) kill()                    { _ = windows.TerminateJobObject(g.job, 1) }
-func (g *group) alive() bool              { return false } // called only after the job has been terminated
+func (g *group) alive() bool              { return false } // nothing waits for a job, which ends at once
+func (g *group) processes() []Process     { return nil }
 func (g *group) close()                   { _ = windows.CloseHandle(g.job) }
 
 // drain waits for the rest of the output, and closes the pipe. The pipe ends with the job, unless a child has escaped it.

@@ -22,6 +22,8 @@ const (
 	// killWait limits the wait for a killed program to exit. A process that is blocked on a disk or network file system cannot be
 	// killed.
 	killWait = 5 * time.Second
+	// exitWait is the time for a child that has closed its output to exit, before it counts as abandoned.
+	exitWait = 500 * time.Millisecond
 	// pollInterval is the interval for checking whether a signaled process group has exited.
 	pollInterval = 10 * time.Millisecond
 )
@@ -39,8 +41,21 @@ type Options struct {
 	// Started receives the ID of the process at the root of the tree. On Linux that is the supervisor, and elsewhere the program.
 	Started func(pid int)
 
+	// Deadline, if it is not nil, has the processes killed Grace after it has passed. The caller should end ctx at the deadline itself.
+	Deadline *Deadline
+
+	// Abandoned, which may be nil, receives the processes that are killed because the program has exited without them. It is not called
+	// on Windows.
+	Abandoned func([]Process)
+
 	// Sandbox, if it is not nil, confines the program, but not its supervisor.
 	Sandbox *sandbox.Rules
+}
+
+// Process describes a running process. On other systems than Linux, it stands for a whole group, and has only a placeholder as its name.
+type Process struct {
+	Name  string
+	Files []string // absolute paths of the files that it has open
 }
 
 // Run runs cmd until it exits or ctx ends, and then ends all of its descendants. It copies their output to out, ignoring write
@@ -55,7 +70,7 @@ func Run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o Options) error {
 		return err
 	}
 	defer printed.drain()
-	g, err := startGroup(cmd)
+	g, err := startGroup(cmd, o)
 	printed.closeWriter()
 	if err != nil {
 		return err
@@ -67,6 +82,9 @@ func Run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o Options) error {
 	select {
 	case err = <-exited:
 		printed.linger(ctx, o.Linger)
+		if o.Abandoned != nil && !awaitGone(g, exitWait) {
+			o.Abandoned(g.processes())
+		}
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 		g.terminate(cmp.Or(o.Signal, syscall.SIGTERM))

@@ -2,9 +2,11 @@ package supervise
 
 import (
 	"bufio"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -27,7 +29,7 @@ type group struct {
 }
 
 // startGroup starts cmd under a supervisor. If the program cannot be started, wait returns the error.
-func startGroup(cmd *exec.Cmd) (*group, error) {
+func startGroup(cmd *exec.Cmd, o Options) (*group, error) {
 	report, reporter, err := os.Pipe()
 	if err != nil {
 		return nil, err
@@ -42,6 +44,7 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 	}
 	g := &group{cmd: s, report: report, gone: make(chan struct{})}
 	if g.orders, err = s.StdinPipe(); err == nil {
+		o.Deadline.Follow(func(at time.Time) { g.killAt(at, o.Grace) })
 		err = s.Start()
 	}
 	if err != nil {
@@ -68,6 +71,44 @@ func (g *group) wait() error {
 
 func (g *group) terminate(sig syscall.Signal) { _, _ = g.orders.Write([]byte{byte(sig)}) } //nolint:gosec // signals are below 65
 
+// killAt tells the supervisor to kill everything at a time plus grace, or never if the time is zero. The order names a reading of the
+// system's clock and not a duration, so that a delay on its way cannot postpone it.
+func (g *group) killAt(at time.Time, grace time.Duration) {
+	reading := time.Duration(math.MaxInt64)
+	if !at.IsZero() {
+		reading = monotonic() + time.Until(at) + grace
+	}
+	_, _ = g.orders.Write(binary.BigEndian.AppendUint64([]byte{orderDeadline}, uint64(reading))) //nolint:gosec // it is converted back
+}
+
+// monotonic reads the clock that Go's timers use, which all processes share.
+func monotonic() time.Duration {
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // It fails only for invalid arguments.
+	return time.Duration(now.Nano())
+}
+
+// processes describes the supervisor's descendants.
+func (g *group) processes() (out []Process) {
+	children := childrenByParent()
+	for ids := children[g.cmd.Process.Pid]; len(ids) > 0; ids = append(ids[1:], children[ids[0]]...) {
+		dir := "/proc/" + strconv.Itoa(ids[0])
+		name, err := os.ReadFile(dir + "/comm")
+		if err != nil { // It has just ended.
+			continue
+		}
+		p := Process{Name: strings.TrimSpace(string(name))}
+		open, _ := filepath.Glob(dir + "/fd/*")
+		for _, link := range open {
+			if file, err := os.Readlink(link); err == nil && filepath.IsAbs(file) {
+				p.Files = append(p.Files, file)
+			}
+		}
+		out = append(out, p)
+	}
+	return out
+}
+
 func (g *group) kill()  { _ = g.orders.Close() }
 func (g *group) close() { _ = g.report.Close() }
 
@@ -91,10 +132,35 @@ func init() {
 	}
 }
 
+// orderDeadline begins an order that is not a signal. Eight bytes follow: the reading of the monotonic clock at which to kill all.
+const orderDeadline = 0
+
+// order is an instruction from the agent.
+type order struct {
+	signal   syscall.Signal
+	deadline time.Duration // if signal is orderDeadline
+}
+
+// readOrders sends the orders on standard input to a channel, and closes it at the end of the input.
+func readOrders(orders chan<- order) {
+	defer close(orders)
+	for in := bufio.NewReader(os.Stdin); ; {
+		b, err := in.ReadByte()
+		o := order{signal: syscall.Signal(b)}
+		if err == nil && b == orderDeadline {
+			err = binary.Read(in, binary.BigEndian, &o.deadline)
+		}
+		if err != nil {
+			return
+		}
+		orders <- o
+	}
+}
+
 // supervise is the main function of the process between the agent and a program. As a subreaper it becomes the parent of
 // orphans, so everything that the program starts remains its descendant. It returns when it has none left.
 //
-//	standard input   a byte: send that signal to all; end of file, also if the agent dies: kill all
+//	standard input   a deadline first, and then further deadlines, or signals to send to all; end of file, also if the agent dies: kill all
 //	standard output  is passed to the program, for both of its streams
 //	standard error   one line when the program has ended: its error, or nothing
 func supervise(argv []string) {
@@ -102,30 +168,34 @@ func supervise(argv []string) {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGPIPE)
 	exits := make(chan os.Signal, 1)
 	signal.Notify(exits, syscall.SIGCHLD)
+	orders := make(chan order)
+	go readOrders(orders)
+	left := (<-orders).deadline - monotonic()
+	if left <= 0 {
+		fmt.Fprintln(os.Stderr, "its deadline passed before it could start")
+		return
+	}
+	deadline := time.NewTimer(left)
 	program, err := startProgram(argv)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return
 	}
-	orders := make(chan syscall.Signal)
-	go func() {
-		defer close(orders)
-		for b := make([]byte, 1); ; orders <- syscall.Signal(b[0]) {
-			if _, err := os.Stdin.Read(b); err != nil {
-				return
-			}
-		}
-	}()
 	var again <-chan time.Time // when to kill again: a process may have forked just before it was killed
 	for pause := pollInterval; reap(&program); {
 		select {
 		case <-exits:
-		case sig, open := <-orders:
-			if open {
-				signalAll(program, sig)
-			} else {
+		case o, open := <-orders:
+			switch {
+			case !open:
 				orders, again = nil, time.After(0)
+			case o.signal == orderDeadline:
+				deadline.Reset(o.deadline - monotonic())
+			default:
+				signalAll(program, o.signal)
 			}
+		case <-deadline.C:
+			again = time.After(0)
 		case <-again:
 			signalAll(program, syscall.SIGKILL)
 			again, pause = time.After(pause), min(2*pause, killWait)
@@ -209,14 +279,8 @@ func signalAll(program int, sig syscall.Signal) {
 // process if the ID is reused. Each process is checked after its handle has been opened, and while its parent still exists,
 // so that no handle belongs to an unrelated process.
 func descendants() []*os.Process {
-	children := map[int][]int{os.Getpid(): ownChildren()}
-	entries, _ := os.ReadDir("/proc")
-	for _, e := range entries {
-		if pid, err := strconv.Atoi(e.Name()); err == nil {
-			parent := parentOf(pid)
-			children[parent] = append(children[parent], pid)
-		}
-	}
+	children := childrenByParent()
+	children[os.Getpid()] = append(children[os.Getpid()], ownChildren()...)
 	self, _ := os.FindProcess(os.Getpid()) // never fails on Unix
 	defer func() { _ = self.Release() }()
 	found := []*os.Process{self}
@@ -237,6 +301,19 @@ func descendants() []*os.Process {
 		delete(children, parent.Pid)
 	}
 	return found[1:]
+}
+
+// childrenByParent returns the IDs of the processes that /proc shows, by the ID of their parent.
+func childrenByParent() map[int][]int {
+	children := map[int][]int{}
+	entries, _ := os.ReadDir("/proc")
+	for _, e := range entries {
+		if pid, err := strconv.Atoi(e.Name()); err == nil {
+			parent := parentOf(pid)
+			children[parent] = append(children[parent], pid)
+		}
+	}
+	return children
 }
 
 // ownChildren lists this process's children, including those that /proc hides: with ProtectProc=invisible it omits

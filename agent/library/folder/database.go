@@ -209,8 +209,14 @@ func (f *Folder) List(enter func(dir string) bool) (names []string, err error) {
 }
 
 // SetAsideDatabase moves a database and its side files to one directory below aside, where they can be opened together.
-func (f *Folder) SetAsideDatabase(name string) error {
+func (f *Folder) SetAsideDatabase(name string) error { return f.setAsideDatabase(name, "") }
+
+// setAsideDatabase is SetAsideDatabase with a File.KeepIn. It never uses undone, which could delete a journal without its database.
+func (f *Folder) setAsideDatabase(name, keepIn string) error {
 	to := asideName(f.cfg.Now(), name)
+	if keepIn != "" {
+		to = path.Join(aside, path.Base(keepIn), name)
+	}
 	if err := f.root.MkdirAll(path.Dir(to), 0o700); err != nil {
 		return err
 	}
@@ -244,7 +250,7 @@ func (r *putRun) clearJournal(e exchange) error {
 				f.cfg.Log.Warn().Err(err).Str("file", name).Msg("cannot keep the past version of a database that is set aside")
 			}
 		}
-		return f.SetAsideDatabase(name)
+		return f.setAsideDatabase(name, e.Want.KeepIn)
 	}
 	// Remove an empty write-ahead log. Otherwise a connection to the old version would write to the log that readers of the new version
 	// use.

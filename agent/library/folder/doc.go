@@ -11,6 +11,7 @@
 //	              past/CONTENT      past versions
 //	              blocks/CONTENT    the block hashes of a large version
 //	              aside/TIME/PATH   files from other programs that were in the way of a version
+//	              undone/TIME/PATH  files that a failed run has written
 //
 // A new version is installed by exchanging it atomically with the old one (renameat2), so readers always see a complete file. The
 // displaced file is examined afterwards, so nothing that another program wrote is ever lost. The index records each exchange

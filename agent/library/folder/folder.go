@@ -34,6 +34,7 @@ const (
 	past     = own + "/past"
 	blocks   = own + "/blocks"
 	aside    = own + "/aside"
+	undone   = own + "/undone"
 	updating = own + "/updating"
 )
 
@@ -57,6 +58,8 @@ type File struct {
 	Waits      bool      `json:"-"`                 // it is not installed, because a local program has a file open
 	Lacks      bool      `json:"-"`                 // it is not installed, because its content is missing
 	Held       bool      `json:"-"`                 // Put must not install it yet
+	Declared   bool      `json:"-"`                 // a run may write the file, so Put sets Held if the file is changed or open
+	KeepIn     string    `json:"-"`                 // where Put keeps a displaced file that is no version; see Keeping
 	Change     int       `json:"-"`                 // Put installs the versions with the same number together; 0 for a version on its own
 
 	merged *merge // set if Take has applied a write-ahead log
@@ -91,6 +94,8 @@ type Config struct {
 	Locked func(path string) bool
 	// Writers checks whether a file is open for writing. If it is nil, Open uses WritersOf.
 	Writers func(*os.File) Writers
+	// OtherOwner reports whether a file belongs to another user than those that the agent creates. If it is nil, the system decides.
+	OtherOwner func(fs.FileInfo) bool
 	// Space returns the free and total bytes of a directory's disk. If it is nil, Open asks the system.
 	Space func(dir string) (free, total int64, err error)
 

@@ -97,17 +97,27 @@ func (s *step) fail(err error) error {
 // prepareAll creates the new files of a change in swap. It leaves out renamed files, which would have to be copied.
 func (r *putRun) prepareAll(change []*step) error {
 	deleted, checked := map[content.ID]*step{}, map[string]bool{}
+	var declared []File
 	for _, s := range change {
+		if s.Want.Declared && s.isFile() {
+			declared = append(declared, s.Want)
+		}
 		if dir := path.Dir(s.Want.Path); !checked[dir] && !(s.Want.Deleted && r.f.IsGone(s.Want.Path)) {
 			for checked[dir] = true; !r.f.isFolder(dir); { // The nearest directory that exists must take the new one.
 				dir = path.Dir(dir)
 			}
+			r.f.makeWritable(dir)
 			if isReadOnly(filepath.Join(r.f.cfg.Dir, onDisk(dir))) {
 				return s.fail(fmt.Errorf("%w: %s", fs.ErrPermission, r.f.AccessAdvice(dir)))
 			}
 		}
 		if s.Want.Deleted && s.Had.Revision != 0 && !s.Had.Deleted {
 			deleted[s.Had.Content] = s
+		}
+	}
+	if len(declared) > 0 { // The run may overwrite these versions, and undoing that needs a copy.
+		if _, err := r.f.hold(declared); err != nil {
+			return err
 		}
 	}
 	for _, s := range change {
@@ -125,6 +135,13 @@ func (r *putRun) prepareAll(change []*step) error {
 	return nil
 }
 
+// makeWritable gives the agent full access to a directory that it owns. A task may have copied a read-only one, as rsync -a does.
+func (f *Folder) makeWritable(dir string) {
+	if info, err := f.root.Lstat(dir); err == nil && info.Mode()&0o700 != 0o700 && isOwnedByAgent(info) {
+		_ = f.root.Chmod(dir, info.Mode()&(fs.ModePerm|fs.ModeSetgid)|0o700) // The caller reports a directory that stays read-only.
+	}
+}
+
 // AccessAdvice says how to let the agent use a file or directory whose mode excludes it, as the modes that cp -r and mktemp set do.
 func (f *Folder) AccessAdvice(name string) string {
 	if runtime.GOOS == "windows" {
@@ -139,6 +156,9 @@ func (r *putRun) install(change []*step) error {
 	for _, s := range change {
 		name := s.Want.Path
 		if r.shared && f.Writers(name) == SomeWriters { // Preparing the change may have taken long.
+			return s.fail(errOpened)
+		}
+		if s.Want.Declared && !f.isUnused(name, s.Had) {
 			return s.fail(errOpened)
 		}
 		if r.shared && r.timed[name] && !f.pristine(s.Had) { // A time alone must not displace a save.
@@ -392,7 +412,7 @@ func (r *putRun) prune(steps []*step) {
 	tried := map[string]bool{}
 	for _, s := range steps {
 		dir := path.Dir(s.Want.Path)
-		if tried[dir] {
+		if tried[dir] || s.Want.Declared { // A run may be about to write there.
 			continue
 		}
 		for tried[dir] = true; dir != "." && !r.keepsDirectory(dir) && r.f.removeFolder(dir); dir = path.Dir(dir) {

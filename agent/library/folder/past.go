@@ -200,19 +200,30 @@ func (f *Folder) storeDisplaced(name string, e exchange) error {
 			return f.remove(name)
 		}
 	}
+	if e.Want.KeepIn != "" {
+		return f.keepAs(name, path.Join(e.Want.KeepIn, e.Want.Path))
+	}
 	return f.setAside(name, e.Want.Path)
 }
 
 // setAside preserves a file that another program wrote by moving it below aside, where "usher library status" lists it.
 func (f *Folder) setAside(name, as string) error {
 	to := asideName(f.cfg.Now(), as)
+	if err := f.keepAs(name, to); err != nil {
+		return err
+	}
+	f.cfg.Log.Warn().Str("file", as).Str("kept", to).Msg("set aside a file that another program wrote to the library's folder")
+	return nil
+}
+
+// keepAs durably moves a file to a path below aside or undone.
+func (f *Folder) keepAs(name, to string) error {
 	if err := f.root.MkdirAll(path.Dir(to), 0o700); err != nil {
 		return err
 	}
 	if err := f.rename(name, to); err != nil {
 		return err
 	}
-	f.cfg.Log.Warn().Str("file", as).Str("kept", to).Msg("set aside a file that another program wrote to the library's folder")
 	return f.syncDir(path.Dir(to))
 }
 
@@ -291,9 +302,8 @@ func (f *Folder) Aside() ([]Aside, error) {
 		return nil, ignore(err, fs.ErrNotExist) // An operator may have deleted the directory.
 	}
 	for _, t := range slices.Backward(times) {
-		stamp, _, _ := strings.Cut(t.Name(), "Z")
-		at, err := time.Parse(asideTime, stamp)
-		if err != nil {
+		at, ok := timeOfAside(t.Name())
+		if !ok {
 			continue
 		}
 		dir := aside + "/" + t.Name()
@@ -317,6 +327,13 @@ func (f *Folder) Aside() ([]Aside, error) {
 
 // asideTime is the time layout for directory names below aside. It avoids colons, which Windows does not allow.
 const asideTime = "2006-01-02T15.04.05"
+
+// timeOfAside returns when a directory below aside or undone was named.
+func timeOfAside(dir string) (time.Time, bool) {
+	stamp, _, _ := strings.Cut(dir, "Z")
+	at, err := time.Parse(asideTime, stamp)
+	return at, err == nil
+}
 
 func asideName(now time.Time, as string) string {
 	return path.Join(aside, now.UTC().Format(asideTime)+"Z"+randomText()[:6], as)

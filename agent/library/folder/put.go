@@ -79,6 +79,9 @@ func (r *putRun) plan(files []File, had []record, own map[string]bool) (todo []e
 	r.same = map[string]bool{}
 	for i, want := range files {
 		want.Waits, want.Lacks = false, false
+		if want.Declared && !want.Held && !own[want.Path] {
+			want.Held = !f.isUnused(want.Path, had[i])
+		}
 		if want.Held {
 			r.left = append(r.left, want)
 			continue
@@ -272,7 +275,7 @@ func (r *putRun) prepare(name string, want File, spare bool) (record, error) {
 	r.users[want.Content]--
 	err := fs.ErrNotExist
 	// The last file that needs this content can move it instead of copying it.
-	if r.users[want.Content] == 0 && (!spare || f.checkSpace(want.Size) != nil) {
+	if r.users[want.Content] == 0 && !want.Declared && (!spare || f.checkSpace(want.Size) != nil) {
 		if err = f.take(incoming+"/"+want.Content.String(), name, want.Content); errors.Is(err, fs.ErrNotExist) {
 			err = f.takePast(want.Content, name)
 		}

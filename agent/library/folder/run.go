@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,13 +17,17 @@ import (
 
 // A task run writes directly to the files in the folder. Until it ends, the file runs/FENCE lists the patterns that it may write.
 //
-//	BeginRun, KeepPast -> the engine writes -> Take -> (published, or not) -> Note, Put -> KeepTaken, EndRun
+//	BeginRun, KeepPast -> the engine writes -> Take -> published: Note, Put, KeepTaken -> EndRun
+//	                                                -> failed: Put with File.KeepIn    -> EndRun
 //
 // That file survives a crash, so the next agent to open the folder can restore the matching files from the cluster state.
 const runs = own + "/runs"
 
+// programSuffix names an empty file beside the record of a run that is a program. Earlier releases ignore it.
+const programSuffix = ".program"
+
 // BeginRun durably records which files a run may write. Call it before the run starts. The patterns are case-folded.
-func (f *Folder) BeginRun(fence uint64, patterns []string) error {
+func (f *Folder) BeginRun(fence uint64, patterns []string, program bool) error {
 	f.sparing.Lock()
 	defer f.sparing.Unlock()
 	b, err := json.Marshal(patterns)
@@ -32,18 +37,26 @@ func (f *Folder) BeginRun(fence uint64, patterns []string) error {
 	if err := f.root.MkdirAll(runs, 0o700); err != nil {
 		return err
 	}
+	if program {
+		if err := f.root.WriteFile(runName(fence)+programSuffix, nil, 0o600); err != nil {
+			return err
+		}
+	}
 	return f.writeSynced(runName(fence), b)
 }
+
+// IsProgram returns what BeginRun has recorded about a run.
+func (f *Folder) IsProgram(fence uint64) bool { return !f.IsGone(runName(fence) + programSuffix) }
 
 // EndRun deletes the record that BeginRun made.
 func (f *Folder) EndRun(fence uint64) error {
 	f.sparing.Lock()
 	defer f.sparing.Unlock()
 	f.noSpares = false
-	if err := f.remove(runName(fence)); !errors.Is(err, fs.ErrNotExist) {
+	if err := ignore(f.remove(runName(fence)), fs.ErrNotExist); err != nil {
 		return err
 	}
-	return nil
+	return ignore(f.root.Remove(runName(fence)+programSuffix), fs.ErrNotExist)
 }
 
 func runName(fence uint64) string { return runs + "/" + strconv.FormatUint(fence, 10) }
@@ -66,7 +79,7 @@ func (f *Folder) BegunRuns() (map[uint64][]string, error) {
 	out := map[uint64][]string{}
 	for _, e := range all {
 		fence, no := strconv.ParseUint(e.Name(), 10, 64)
-		if no != nil { // This is a temporary file of BeginRun. Its run never started, so it is not listed.
+		if no != nil { // This is a temporary file of BeginRun, or one with programSuffix.
 			continue
 		}
 		var patterns []string
@@ -94,6 +107,43 @@ func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 		}
 	}
 	return out, err
+}
+
+// Recorded returns the metadata that files had when they last matched the index.
+func (f *Folder) Recorded(paths []string) (map[string]Stat, error) {
+	had, err := f.idx.lookup(paths)
+	out := map[string]Stat{}
+	for _, r := range had {
+		out[r.Path] = r.stat()
+	}
+	return out, err
+}
+
+// OfOtherOwner reports whether a regular file belongs to another user than those that the agent creates, and returns its metadata.
+func (f *Folder) OfOtherOwner(name string) (Stat, bool) {
+	info, err := f.root.Lstat(name)
+	if err != nil || !info.Mode().IsRegular() {
+		return Stat{}, false
+	}
+	if f.cfg.OtherOwner != nil {
+		return statOf(info), f.cfg.OtherOwner(info)
+	}
+	// Some file systems give all files one owner, who need not be the agent's user.
+	ours, err := f.root.Lstat(marker)
+	return statOf(info), err == nil && !isOwnedByAgent(info) && !sameOwner(info, ours)
+}
+
+// isUnused reports whether a version can replace a file without taking anything from a run: the file is as the index records it, and
+// certainly not open for writing.
+func (f *Folder) isUnused(name string, had record) bool {
+	if IsDirEntry(name) {
+		return had.Path == "" || f.untouched(had)
+	}
+	if had.Path == "" || had.Deleted {
+		_, err := f.root.Lstat(name) // A directory with that name, or a file in place of a parent, is in the way too.
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	return f.pristine(had) && f.Writers(name) == NoWriters
 }
 
 // KeepPast copies the installed versions whose paths satisfy matches to past, so that they survive being overwritten. It reuses the copies
@@ -198,12 +248,12 @@ func (f *Folder) Note(paths []string, known map[string]File) error {
 	return f.idx.end(nil, now)
 }
 
-// Discard sets aside the links and special files of a failed run, and removes those of its directories that are empty.
-func (f *Folder) Discard(special, dirs []string) (err error) {
+// Discard moves the links and special files of a failed run to keepIn, and removes those of its directories that are empty.
+func (f *Folder) Discard(special, dirs []string, keepIn string) (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, name := range special {
-		err = errors.Join(err, ignore(f.setAside(name, name), fs.ErrNotExist))
+		err = errors.Join(err, ignore(f.keepAs(name, path.Join(keepIn, name)), fs.ErrNotExist))
 	}
 	for _, dir := range slices.Backward(slices.Sorted(slices.Values(dirs))) {
 		f.removeFolder(dir)

@@ -29,6 +29,12 @@ func isOwnedByAgent(info os.FileInfo) bool {
 	return ok && int(st.Uid) == os.Geteuid()
 }
 
+func sameOwner(a, b os.FileInfo) bool {
+	x, ok := a.Sys().(*syscall.Stat_t)
+	y, ok2 := b.Sys().(*syscall.Stat_t)
+	return !ok || !ok2 || x.Uid == y.Uid
+}
+
 func isSharingViolation(error) bool { return false }
 
 // Yield does nothing on this system.

@@ -132,3 +132,6 @@ func Yield(file *os.File) (stop func()) {
 
 // isOwnedByAgent is not needed on Windows, where the agent changes no modes.
 func isOwnedByAgent(os.FileInfo) bool { return false }
+
+// sameOwner is true on Windows, where a file's owner may be a group that the agent's account shares with people.
+func sameOwner(_, _ os.FileInfo) bool { return true }

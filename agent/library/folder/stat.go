@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Stat is the metadata that shows whether a file may have changed. Programs such as tar and rsync preserve a file's size
@@ -26,8 +27,11 @@ type Stat struct {
 
 func statOf(info fs.FileInfo) Stat {
 	inode, touched, _ := identity(info)
-	return Stat{info.Size(), info.ModTime().UnixNano(), info.Mode()&0o100 != 0, inode, touched}
+	return Stat{info.Size(), modified(info), info.Mode()&0o100 != 0, inode, touched}
 }
+
+// modified returns a file's modification time in Unix nanoseconds, or the nearest time that fits.
+func modified(info fs.FileInfo) int64 { return int64(fsm.StampOf(info.ModTime())) }
 
 // recordOf returns the record of a version that is on the disk with the given metadata.
 func recordOf(file File, s Stat) record {
@@ -44,7 +48,7 @@ func (r record) stat() Stat {
 
 // resembles reports whether a file has the recorded size and modification time.
 func (r record) resembles(info fs.FileInfo) bool {
-	return info.Mode().IsRegular() && info.Size() == r.Size && info.ModTime().UnixNano() == r.Seen.UnixNano()
+	return info.Mode().IsRegular() && info.Size() == r.Size && modified(info) == r.Seen.UnixNano()
 }
 
 // describes reports whether the metadata proves that a file is the recorded one. If not, only its bytes can tell.

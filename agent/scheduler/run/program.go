@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -97,11 +98,9 @@ const stopGrace = 5 * time.Second
 // When ctx ends, the program and its children receive SIGTERM and are killed 5 s later, and the error wraps the context's cause. On
 // Windows they are killed immediately. On Linux and Windows this covers every descendant, and they are also killed if the agent
 // dies. On other systems it covers the program's process group.
-func Exec(ctx context.Context, p Program, env map[string]string, out io.Writer) error {
-	return execute(ctx, p, env, out, stopGrace)
-}
-
-func execute(ctx context.Context, p Program, env map[string]string, out io.Writer, grace time.Duration) error {
+//
+// The caller may set Grace, Deadline and Abandoned in o.
+func Exec(ctx context.Context, p Program, env map[string]string, out io.Writer, o supervise.Options) error {
 	fail := func(err error, permanent bool) error {
 		return &Error{Message: "program " + p.Name + ": " + err.Error(), Permanent: permanent, Err: err}
 	}
@@ -118,7 +117,9 @@ func execute(ctx context.Context, p Program, env map[string]string, out io.Write
 	}
 	cmd.Dir, cmd.Env = workDir(), environment(system, env)
 	started := false
-	err = supervise.Run(ctx, cmd, out, supervise.Options{Grace: grace, Linger: grace, Started: func(int) { started = true }})
+	o.Grace = cmp.Or(o.Grace, stopGrace)
+	o.Linger, o.Started = o.Grace, func(int) { started = true }
+	err = supervise.Run(ctx, cmd, out, o)
 	if err == nil {
 		return nil
 	}

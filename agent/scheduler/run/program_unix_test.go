@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/scheduler"
@@ -45,7 +46,7 @@ func TestExecReportsOutputAndExitStatus(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var out bytes.Buffer
-			checkError(t, Exec(t.Context(), tt.program, nil, &out), tt.want, tt.permanent)
+			checkError(t, Exec(t.Context(), tt.program, nil, &out, supervise.Options{}), tt.want, tt.permanent)
 			if out.String() != tt.out {
 				t.Errorf("printed %q, want %q", &out, tt.out)
 			}
@@ -61,7 +62,8 @@ func TestProgramDoesNotInheritAgentsEnvironment(t *testing.T) {
 		t.Skip(err)
 	}
 	var out bytes.Buffer
-	testkit.OK(t, Exec(t.Context(), Program{"p", []string{env}}, map[string]string{"USHER_TASK": "a b", "TZ": "Asia/Tokyo"}, &out))
+	given := map[string]string{"USHER_TASK": "a b", "TZ": "Asia/Tokyo"}
+	testkit.OK(t, Exec(t.Context(), Program{"p", []string{env}}, given, &out, supervise.Options{}))
 	got := strings.Split(strings.TrimSpace(out.String()), "\n")
 	slices.Sort(got)
 	want := []string{
@@ -70,7 +72,7 @@ func TestProgramDoesNotInheritAgentsEnvironment(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("environment = %q\nwant %q", got, want)
 	}
-	checkError(t, Exec(t.Context(), sh(""), map[string]string{"A=B": ""}, io.Discard),
+	checkError(t, Exec(t.Context(), sh(""), map[string]string{"A=B": ""}, io.Discard, supervise.Options{}),
 		`program p: environment variable "A=B" has an invalid name or value`, true)
 }
 
@@ -113,9 +115,9 @@ func TestChildrenAreKilledWhenProgramExits(t *testing.T) {
 	var out bytes.Buffer
 	defer failIfHung(t)()
 	const script = `exec 3>"$1"; echo held >&3; (sh -c 'trap "" TERM HUP; sleep 1000; :' & ) ; echo done`
-	err := execute(t.Context(), sh(script, held.path), nil, &out, time.Millisecond)
+	err := Exec(t.Context(), sh(script, held.path), nil, &out, supervise.Options{Grace: time.Millisecond})
 	if err != nil || out.String() != "done\n" {
-		t.Errorf("execute = %v with output %q, want success and done", err, &out)
+		t.Errorf("Exec = %v with output %q, want success and done", err, &out)
 	}
 	held.check(t)
 }
@@ -160,10 +162,10 @@ func TestCanceledProgramIsTerminatedThenKilled(t *testing.T) {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			out := &watched{line: "ready\n", seen: func() { cancel(errCancelled) }}
 			defer failIfHung(t)()
-			err := execute(ctx, sh(`exec 3>"$1"; echo held >&3; `+tt.script, held.path), nil, out, tt.grace)
+			err := Exec(ctx, sh(`exec 3>"$1"; echo held >&3; `+tt.script, held.path), nil, out, supervise.Options{Grace: tt.grace})
 			checkError(t, err, "program p: it was cancelled", false)
 			if !errors.Is(err, errCancelled) || string(out.text) != tt.out {
-				t.Errorf("execute = %v with output %q, want the cancellation and %q", err, out.text, tt.out)
+				t.Errorf("Exec = %v with output %q, want the cancellation and %q", err, out.text, tt.out)
 			}
 			held.check(t)
 		})
@@ -173,7 +175,7 @@ func TestCanceledProgramIsTerminatedThenKilled(t *testing.T) {
 func TestProgramIsNotStartedIfContextIsCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := Exec(ctx, Program{"p", []string{"/absent/x"}}, nil, io.Discard); !errors.Is(err, context.Canceled) {
+	if err := Exec(ctx, Program{"p", []string{"/absent/x"}}, nil, io.Discard, supervise.Options{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("Exec = %v, want context.Canceled", err)
 	}
 }
@@ -189,7 +191,7 @@ func (c *counter) Write(p []byte) (int, error) {
 func TestLargeOutputIsStreamedInSmallPieces(t *testing.T) {
 	size := testtier.Size(10<<20, 100<<20)
 	var c counter
-	testkit.OK(t, Exec(t.Context(), sh(`head -c "$1" /dev/zero`, strconv.Itoa(size)), nil, &c))
+	testkit.OK(t, Exec(t.Context(), sh(`head -c "$1" /dev/zero`, strconv.Itoa(size)), nil, &c, supervise.Options{}))
 	if c.bytes != size || c.largest > 1<<20 {
 		t.Errorf("Exec wrote %d bytes, up to %d at a time, want %d, at most 1 MiB at a time", c.bytes, c.largest, size)
 	}
@@ -202,7 +204,7 @@ func TestOutputPipedThroughChildProcessIsKept(t *testing.T) {
 		exec >"$1/f" 2>&1; echo "ERROR: login refused"; exit 1`
 	var out bytes.Buffer
 	defer failIfHung(t)()
-	checkError(t, execute(t.Context(), sh(script, t.TempDir()), nil, &out, time.Hour), "program p: exit status 1", false)
+	checkError(t, Exec(t.Context(), sh(script, t.TempDir()), nil, &out, supervise.Options{Grace: time.Hour}), "program p: exit status 1", false)
 	if want := "stamp ERROR: login refused\n"; out.String() != want {
 		t.Errorf("printed %q, want %q", &out, want)
 	}
@@ -210,7 +212,7 @@ func TestOutputPipedThroughChildProcessIsKept(t *testing.T) {
 
 func TestChildThatKeepsPrintingDoesNotBlockRun(t *testing.T) {
 	defer failIfHung(t)()
-	checkError(t, execute(t.Context(), sh(`while :; do echo more; sleep 0.01; done &`), nil, io.Discard, 50*time.Millisecond), "", false)
+	checkError(t, Exec(t.Context(), sh(`while :; do echo more; sleep 0.01; done &`), nil, io.Discard, supervise.Options{Grace: 50 * time.Millisecond}), "", false)
 }
 
 func TestProgramGetsTheTimeZoneOfItsTask(t *testing.T) {

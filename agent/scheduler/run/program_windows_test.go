@@ -19,7 +19,7 @@ func runBatch(t *testing.T, script, command string) (string, error) {
 		t.Fatal(err)
 	}
 	var out bytes.Buffer
-	err = Exec(t.Context(), all[0], map[string]string{"USHER_TASK": "t"}, &out)
+	err = Exec(t.Context(), all[0], map[string]string{"USHER_TASK": "t"}, &out, supervise.Options{})
 	return strings.TrimSpace(out.String()), err
 }
 

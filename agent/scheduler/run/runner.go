@@ -27,6 +27,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/config"
@@ -181,10 +182,10 @@ func (r *Runner) Run(ctx context.Context, j scheduler.Job) scheduler.Outcome {
 	return o
 }
 
-// Note adds usher's own remarks about a job to its stored output, after Run has returned.
-func (r *Runner) Note(j scheduler.Job, text string) {
-	if err := r.outputs.Append(j.Fence, "usher: "+strings.ReplaceAll(text, "\n", "\nusher: ")+"\n"); err != nil {
-		r.Log.Warn().Err(err).Str(logs.Task, j.Task).Msg("the stored output of a run is incomplete")
+// Note adds usher's own remarks about an attempt to its stored output, after Run has returned.
+func (r *Runner) Note(fence uint64, text string) {
+	if err := r.outputs.Append(fence, "usher: "+strings.ReplaceAll(text, "\n", "\nusher: ")+"\n"); err != nil {
+		r.Log.Warn().Err(err).Uint64("fence", fence).Msg("the stored output of a run is incomplete")
 	}
 }
 
@@ -300,7 +301,20 @@ func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) sc
 	for _, v := range j.Values {
 		env["USHER_VALUE_"+strings.ToUpper(v.Key)] = v.Value
 	}
-	return outcomeOf(Exec(ctx, programs[i], env, out))
+	var killed []supervise.Process
+	abandoned := func(all []supervise.Process) { killed = all }
+	o := outcomeOf(Exec(ctx, programs[i], env, out, supervise.Options{Deadline: j.Lease, Abandoned: abandoned}))
+	if len(killed) == 0 {
+		return o
+	}
+	var names []string
+	for _, p := range killed {
+		names, o.LeftOpen = append(names, p.Name), append(o.LeftOpen, p.Files...)
+	}
+	slices.Sort(names)
+	_, _ = fmt.Fprintf(out, "\nusher: the program exited before its background processes, which were killed: %.500s; end a script with wait\n",
+		strings.Join(slices.Compact(names), ", ")) // Tail.Close reports a write error.
+	return o
 }
 
 // withTaskTimeout applies the task's attempt timeout to ctx, with a cause that names the timeout.

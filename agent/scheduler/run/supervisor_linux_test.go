@@ -8,13 +8,17 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/scheduler"
 )
 
 // escapes are ways in which a child leaves the program's process group. Each runs the script in $child.
@@ -55,8 +59,8 @@ func TestChildrenOutsideProcessGroupEndWithRun(t *testing.T) {
 				ctx, cancel := context.WithCancelCause(t.Context())
 				defer failIfHung(t)()
 				out := &watched{line: "ready\n", seen: func() { cancel(errCancelled) }}
-				if err := execute(ctx, p, nil, out, tt.grace); !errors.Is(err, tt.want) {
-					t.Errorf("execute = %v, want %v", err, tt.want)
+				if err := Exec(ctx, p, nil, out, supervise.Options{Grace: tt.grace}); !errors.Is(err, tt.want) {
+					t.Errorf("Exec = %v, want %v", err, tt.want)
 				}
 				held.check(t)
 			})
@@ -79,11 +83,11 @@ func TestEndOfRunSparesOtherProcesses(t *testing.T) {
 	second, _ := escaping(t, escapes["an orphan"], ":", "exit 0")
 	out := &watched{line: "ready\n", seen: func() {
 		defer cancel(errCancelled)
-		if err := execute(t.Context(), second, nil, io.Discard, time.Millisecond); err != nil {
+		if err := Exec(t.Context(), second, nil, io.Discard, supervise.Options{Grace: time.Millisecond}); err != nil {
 			t.Error(err)
 		}
 	}}
-	if err := execute(ctx, first, nil, out, time.Hour); !errors.Is(err, errCancelled) {
+	if err := Exec(ctx, first, nil, out, supervise.Options{Grace: time.Hour}); !errors.Is(err, errCancelled) {
 		t.Errorf("the first run = %v, want it to last until it is canceled", err)
 	}
 	held.check(t)
@@ -99,7 +103,7 @@ func TestEndOfRunSparesOtherProcesses(t *testing.T) {
 func TestProgramsEndWithAKilledAgent(t *testing.T) {
 	const variable = "USHER_TEST_PROGRAM"
 	if argv := os.Getenv(variable); argv != "" {
-		Exec(t.Context(), Program{Name: "p", Argv: strings.Split(argv, "\n")}, nil, os.Stdout)
+		Exec(t.Context(), Program{Name: "p", Argv: strings.Split(argv, "\n")}, nil, os.Stdout, supervise.Options{})
 		return
 	}
 	p, held := escaping(t, escapes["an orphan"], `trap "" TERM`, "echo ready; sleep 1000")
@@ -119,7 +123,7 @@ func TestProgramsEndWithAKilledAgent(t *testing.T) {
 
 // Scripts clean up with kill 0, and some signal their parent. Neither ends the supervisor.
 func TestSupervisorSurvivesTheProgramsSignals(t *testing.T) {
-	checkError(t, Exec(t.Context(), sh(`trap "" TERM; kill 0; kill $PPID; kill -HUP $PPID; exit 3`), nil, io.Discard),
+	checkError(t, Exec(t.Context(), sh(`trap "" TERM; kill 0; kill $PPID; kill -HUP $PPID; exit 3`), nil, io.Discard, supervise.Options{}),
 		"program p: exit status 3", false)
 }
 
@@ -141,7 +145,7 @@ func TestProcessesHiddenInProcEndWithRun(t *testing.T) {
 		return
 	}
 	var out bytes.Buffer
-	err := Exec(t.Context(), sh(`setpriv --reuid 65534 sh -c 'sleep 1000 >/dev/null 2>&1 & echo $!'`), nil, &out)
+	err := Exec(t.Context(), sh(`setpriv --reuid 65534 sh -c 'sleep 1000 >/dev/null 2>&1 & echo $!'`), nil, &out, supervise.Options{})
 	pid, _ := strconv.Atoi(strings.TrimSpace(out.String()))
 	if err != nil || pid <= 0 || !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 		t.Errorf("process %q still exists or Exec failed (%v), want it killed", &out, err)
@@ -166,10 +170,26 @@ func TestProgramsDoNotInheritOOMProtection(t *testing.T) {
 			var out bytes.Buffer
 			defer failIfHung(t)()
 			const script = `until [ "$(cat /proc/$$/oom_score_adj)" -ge 0 ]; do sleep 0.01; done; cat /proc/$$/oom_score_adj`
-			err := Exec(t.Context(), sh(script), nil, &out)
+			err := Exec(t.Context(), sh(script), nil, &out, supervise.Options{})
 			if got := strings.TrimSpace(out.String()); err != nil || got != want {
 				t.Errorf("the agent's oom_score_adj is %s: the program's = %s, want %s (%v)", agents, got, want, err)
 			}
 		})
+	}
+}
+
+func TestRunNamesTheBackgroundProcessesThatItKills(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	testkit.OK(t, err)
+	file := dir + "/half.csv"
+	for script, killed := range map[string]bool{
+		`exec 3>"$1"; sleep 1000 >/dev/null 2>&1 & until [ "$(cat /proc/$!/comm)" = sleep ]; do :; done`: true,
+		`exec 3>"$1"; sleep 0 & wait`: false,
+	} {
+		r, out := &Runner{programs: []Program{sh(script, file)}}, new(bytes.Buffer)
+		o := r.program(t.Context(), scheduler.Job{Program: "p", Timeout: time.Hour}, out)
+		if o.Err != nil || slices.Contains(o.LeftOpen, file) != killed || strings.Contains(out.String(), "killed: sleep") != killed {
+			t.Errorf("%s ends with %+v and prints %q; want a success that names the process and its file: %t", script, o, out, killed)
+		}
 	}
 }

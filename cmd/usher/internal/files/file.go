@@ -2,6 +2,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
@@ -250,7 +251,7 @@ func applyBatch(c *command.Call, out *changeResult, all []fileChange) error {
 		}
 		if before := out.Published; before != nil {
 			done.Files, done.Bytes = done.Files+before.Files, done.Bytes+before.Bytes
-			done.Open = slices.Concat(before.Open, done.Open)
+			done.Open, done.Held = slices.Concat(before.Open, done.Open), slices.Concat(before.Held, done.Held)
 		}
 		out.Published = &done
 	}
@@ -273,17 +274,23 @@ func emitChanged(c *command.Call, out changeResult) error {
 func printPublished(o *output.Printer, out changeResult) {
 	var nodes []string
 	for _, n := range out.Published.Nodes {
-		nodes = append(nodes, output.NodeName(n))
+		if !slices.ContainsFunc(out.Published.Held, func(f api.HeldFile) bool { return f.Node == n }) {
+			nodes = append(nodes, output.NodeName(n))
+		}
 	}
 	slices.Sort(nodes)
-	o.Line("%s, on %s", out.counts("added", "replaced", "moved", "deleted"), strings.Join(nodes, ", "))
+	o.Line("%s, on %s", out.counts("added", "replaced", "moved", "deleted"), cmp.Or(strings.Join(nodes, ", "), "no node yet"))
+	for _, held := range out.Published.Held {
+		o.Line("%s holds back the change to %s until task %s has ended there; see usher library status %s",
+			output.NodeName(held.Node), held.Path, held.Task, out.Library)
+	}
 	for _, open := range out.Published.Open {
 		o.Line("%s is open in another program on %s, so the change waits there; see usher library status %s",
 			open.Path, output.NodeName(open.Node), out.Library)
 	}
-	if len(nodes) < out.Published.Copies {
+	if stored := len(out.Published.Nodes); stored < out.Published.Copies {
 		o.Line("the library is configured for %d copies, but has %d until other nodes catch up; see usher library status %s",
-			out.Published.Copies, len(nodes), out.Library)
+			out.Published.Copies, stored, out.Library)
 	}
 }
 

@@ -261,13 +261,13 @@ func libraryPrint(c *command.Call, l api.Library) error {
 }
 
 // printReplicas prints the state of each replica of a library.
-func printReplicas(o *output.Printer, p *command.Program, l api.Library) {
+func printReplicas(o *output.Printer, p *command.Program, l api.Library, held ...api.HeldFile) {
 	if len(l.Carriers) == 0 {
 		tagged := ""
 		if len(l.Tags) > 0 {
 			tagged = " and one of the tags " + strings.Join(l.Tags, ", ")
 		}
-		o.Line("no node replicates library %s: a node needs an engine%s", l.Name, tagged)
+		o.Line("no node replicates library %s: a node needs an engine%s, or a folder for it under library.folders in its configuration", l.Name, tagged)
 		return
 	}
 	var rows [][]string
@@ -284,6 +284,8 @@ func printReplicas(o *output.Printer, p *command.Program, l api.Library) {
 			state = n.Warning
 		case n.Missing > 0:
 			state = output.Plural(n.Missing, "file") + " missing"
+		case slices.ContainsFunc(held, func(f api.HeldFile) bool { return f.Node.ID == n.Node.ID }):
+			state = "holds back files for a run"
 		case !n.Complete:
 			state = "catching up"
 		}
@@ -300,6 +302,7 @@ type libraryStatus struct {
 	api.Library
 	Here    *api.LibraryFolder `json:"here,omitempty"`    // the responding node's folder, if it has one and the caller may see it
 	Missing *missingFiles      `json:"missing,omitempty"` // files that no node has; nil if the responding node lacks none
+	Held    []api.HeldFile     `json:"held,omitempty"`    // files that nodes hold back for task runs
 }
 
 // MaxListed is the maximum number of files in a text listing. The rest are only counted.
@@ -325,8 +328,15 @@ func libraryStatusRun(c *command.Call) error {
 		}
 		s.Missing = &m
 	}
+	if held, err := command.InvokeWith(c, c.API.HeldFiles, l.Name); err == nil { // Earlier releases lack the route.
+		s.Held = held.Items
+	}
+	for _, f := range s.Held {
+		here.Missing = slices.DeleteFunc(slices.Clone(here.Missing), func(path string) bool { return path == f.Path })
+	}
 	return c.PrintState(s, l.Meta, func(o *output.Printer) {
-		printReplicas(o, c.Program, l)
+		printReplicas(o, c.Program, l, s.Held...)
+		printHeld(o, s.Held)
 		printHomes(o, c.Program, l.Homes)
 		if s.Missing != nil {
 			printMissingFiles(o, *s.Missing)
@@ -336,6 +346,25 @@ func libraryStatusRun(c *command.Call) error {
 			printLibraryFolder(o, here)
 		}
 	})
+}
+
+// printHeld lists the files that nodes hold back for task runs.
+func printHeld(o *output.Printer, held []api.HeldFile) {
+	var rows [][]string
+	for _, f := range held[:min(len(held), MaxListed)] {
+		state := "the node's change is not published"
+		if f.Revision != 0 {
+			state = "the new version is not installed"
+		}
+		rows = append(rows, []string{output.NodeName(f.Node), f.Path, f.Task, state})
+	}
+	if len(rows) > 0 {
+		o.Line("\nHeld back until a run has ended:")
+		o.Table([]string{"NODE", "FILE", "TASK", "STATE"}, rows)
+	}
+	if more := len(held) - MaxListed; more > 0 {
+		o.Line("and %d more", more)
+	}
 }
 
 // printHomes lists the home nodes of the documents that are in use.

@@ -22,11 +22,13 @@ func TestLevel14CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.firstAppsEngine(false)
 	r.harmlessChanges(false)
 	r.replacedEngines(false)
+	r.steadyRuns("before")
 	r.toLevel(14)
 	r.reaches(true)
 	r.firstAppsEngine(true)
 	r.harmlessChanges(true)
 	r.replacedEngines(true)
+	r.steadyRuns("after")
 	r.laterSettings(14)
 	r.snapshot("end.snapshot.gz")
 	if testkit.Updating() {

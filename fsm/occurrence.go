@@ -228,7 +228,8 @@ func (t *tx) dueNow(task *Task, due Stamp) (*Occurrence, *Error) {
 	return &Occurrence{Meta: t.fresh(), Task: task.Name, Due: due, Created: t.now}, nil
 }
 
-// StartOccurrence marks an attempt as started. A node commits it before launching the work.
+// StartOccurrence marks an attempt as started. A node commits it before launching the work. From LevelSteadyRuns, the lease
+// begins with the extension LeaseGrace.
 type StartOccurrence struct {
 	OccurrenceID
 	Fence uint64
@@ -246,6 +247,9 @@ func (c *StartOccurrence) apply(t *tx) *Error {
 		return err
 	}
 	row.State, row.Started, row.Renewed = OccurrenceStarted, t.now, t.now
+	if levelIn(t.txn) >= LevelSteadyRuns {
+		row.Retry = t.now.Add(LeaseGrace)
+	}
 	t.put(tableOccurrences, row)
 	return nil
 }
@@ -551,7 +555,8 @@ func (c *SpreadOccurrence) apply(t *tx) *Error {
 }
 
 func (t *tx) checkPlaces(task *Task, places []Place) *Error {
-	if task.Spread == SpreadOne || len(places) == 0 || len(places) > MaxPlaces {
+	maySpread := task.Spread != SpreadOne || task.Action == ActionReload && levelIn(t.txn) >= LevelSteadyRuns // It may reload an app.
+	if !maySpread || len(places) == 0 || len(places) > MaxPlaces {
 		return refuse(CodeInvalid, "task %s: it cannot run on %d places together", task.Name, len(places))
 	}
 	for i, p := range places {

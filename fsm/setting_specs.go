@@ -111,7 +111,8 @@ var specs = []Spec{
 	{"placement.strategy", TypeEnum, "least-loaded", 0, 0, []string{"least-loaded", "loaded-document", "random", "round-robin", "sessions", "user"},
 		"How an engine is chosen for a new session. With loaded-document, session.scope is document, except for Qlik Sense."},
 	{"raft.snapshot_rate", TypeSize, "67108864", 64 * kib, 10 * gib, nil,
-		"Maximum bytes per second at which a node writes, sends or receives state snapshots. Restoring at startup is not limited."},
+		"Maximum bytes per second at which a node writes, sends or receives state snapshots. Restoring at startup is not limited. " +
+			"All transfers share it, and each times out below 26 KiB per second."},
 	{"scheduler.history", TypeInt, "1000", 1, 100_000, nil,
 		"Number of finished runs kept per task. Older runs move to archive files on every node."},
 	{"scheduler.history_age", TypeDuration, "0s", 0, 87600 * hr, nil,

@@ -93,6 +93,8 @@ func (t *tx) upstreamEnded(task *Task, o *Occurrence, state OccurrenceState) {
 			if all := slices.Min(met); all != 0 && t.now <= all.Add(g.Every) {
 				t.startDependent(task, CauseAllOf, strings.Join(g.Tasks, ", "))
 				clear(met)
+			} else if all != 0 && levelIn(t.txn) >= LevelSteadyRuns {
+				t.missAllOf(task, g, met)
 			}
 			task = t.setMet(task, i, met)
 		case g.Kind == TriggerAllOf && at < len(g.Met) && g.Met[at] != 0 && levelIn(t.txn) >= levelSchedules:
@@ -101,6 +103,23 @@ func (t *tx) upstreamEnded(task *Task, o *Occurrence, state OccurrenceState) {
 			task = t.setMet(task, i, met)
 		}
 	}
+}
+
+// missAllOf records a missed run, because the tasks of an all-of trigger have succeeded too far apart. met holds when they did. Those
+// successes still count, so that running the earliest task again starts the run. An outdated success is reported only once.
+func (t *tx) missAllOf(task *Task, g *Trigger, met []Stamp) {
+	first := slices.Min(met)
+	isReport := func(o *Occurrence) bool {
+		return o.Cause == CauseAllOf && o.State == OccurrenceMissed && o.Created >= first
+	}
+	isPaused := task.Paused || SchedulerPause.In(viewOf(t.txn)) != ""
+	if isPaused || slices.ContainsFunc(occurrencesOf(t.txn, task.Name), isReport) {
+		return
+	}
+	o := t.newUnscheduled(task.Name, t.now)
+	o.Cause, o.By = CauseAllOf, clip(strings.Join(g.Tasks, ", "), 2*MaxNameBytes)
+	t.end(o, OccurrenceMissed, fmt.Sprintf("all-of: task %s succeeded more than %s before task %s; run it again, or run this task manually",
+		g.Tasks[slices.Index(met, first)], shortDuration(g.Every), g.Tasks[slices.Index(met, t.now)]))
 }
 
 // setMet stores which tasks a trigger has seen succeed, and when. It returns the task's new row.

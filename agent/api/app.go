@@ -28,6 +28,7 @@ type Deployment struct {
 	Revision uint64    `json:"revision"`
 	At       time.Time `json:"at"`
 	By       string    `json:"by"`
+	ByName   string    `json:"by_name,omitempty"` // the name of the token in By, while it exists
 
 	// The fields below are set only if the deployment is recorded, which needs feature level 12.
 	Number int       `json:"number,omitempty"`

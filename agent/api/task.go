@@ -62,6 +62,8 @@ type Task struct {
 	Open   int         `json:"open"`            // number of pending, claimed or started occurrences
 	Waits  string      `json:"waits,omitempty"` // why a due run has not started; omitted in lists
 
+	InheritedZone string `json:"inherited_zone,omitempty"` // the time zone that a program without one gets from the tasks in After
+
 	// Lists include the following fields only with the option LastRuns.
 	Runs  []PastRun `json:"runs,omitempty"` // the most recent finished runs, oldest first
 	Usual Duration  `json:"usual,omitzero"` // median duration of the successful runs in Runs

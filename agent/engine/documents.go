@@ -203,6 +203,14 @@ func (e *Engine) Apps() (all, kept []string, ok bool) {
 	return all, kept, true
 }
 
+// DeadFor returns how long the engine has been dead, or zero if it is not.
+func (e *Engine) DeadFor() time.Duration {
+	if s := e.Status(); !s.LostAt.IsZero() {
+		return e.now().Sub(s.Since)
+	}
+	return 0
+}
+
 // Start makes the call POST start, after which an app whose home is this node starts the processes that it keeps.
 func (e *Engine) Start(ctx context.Context, app string) { e.postDocument(ctx, "start", app) }
 

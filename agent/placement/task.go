@@ -135,18 +135,18 @@ func nodeMismatch(n TaskNeeds, w *Worker) (reason string, depth int) {
 	switch {
 	case w.Class != peer.ClassServer:
 		return "runs only a door", 1
-	case w.Status != peer.StatusAlive:
-		return fmt.Sprintf("is %s", w.Status), 2
-	case w.State != peer.StateActive:
-		return fmt.Sprintf("is %s", w.State), 3
 	case n.Only != "" && n.Only != w.ID:
 		return "is not the requested node", 0
-	case slices.Contains(n.Exclude, w.ID):
-		return "was tried already", 4
 	case n.Tag != "" && !slices.Contains(w.Tags, n.Tag):
-		return fmt.Sprintf("has no tag %q", n.Tag), 5
+		return fmt.Sprintf("has no tag %q", n.Tag), 2
 	case n.Program != "" && !offers:
-		return fmt.Sprintf("offers no program %q", n.Program), 6
+		return fmt.Sprintf("offers no program %q", n.Program), 3
+	case w.Status != peer.StatusAlive: // A suitable node that is down explains more than one that never was suitable.
+		return fmt.Sprintf("is %s", w.Status), 4
+	case w.State != peer.StateActive:
+		return fmt.Sprintf("is %s", w.State), 5
+	case slices.Contains(n.Exclude, w.ID):
+		return "was tried already", 5
 	case n.BesideEngine && len(w.Load.Engines) == 0:
 		return "has no engine", 6
 	}

@@ -23,6 +23,7 @@
 // time in which the worker must stop before another one may start. It covers clocks that run at
 // different speeds, but not a process that is paused for longer: that is what the fence is for.
 // From feature level 13, each renewal is an fsm.ExtendLease, which adds fsm.LeaseGrace to both times.
+// From level 14, the start does so too. On Linux, a program's supervisor enforces the lease if the agent hangs.
 // A node that every quorum includes extends them to the attempt's timeout.
 //
 // A run writes library files in its node's folders (Config.Files). They take effect with the command that ends the run,

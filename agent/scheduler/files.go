@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
@@ -59,6 +60,24 @@ func filesOf(v fsm.View, t *fsm.Task) JobFiles {
 		}
 	}
 	return out
+}
+
+// reloadsApp reports whether a task reloads a deployed app. Such a reload is always spread, because it refreshes only its own engine's
+// processes. A task that declares files is the exception, since each part would write them.
+func reloadsApp(v fsm.View, t *fsm.Task) bool {
+	apps := v.Library(api.AppsLibrary)
+	if t.Action != fsm.ActionReload || apps == nil || v.FeatureLevel() < fsm.LevelSteadyRuns || len(filesOf(v, t).Writes) > 0 {
+		return false
+	}
+	if owner := fsm.OwnerOf(v.Owners(), t.Engine); owner != nil && !v.For(owner).ApplicationKind().MayHaveAppData() {
+		return false
+	}
+	for f := range v.FilesBelow(apps.ID(), t.Document+"/", "") {
+		if _, there := f.Present(); there {
+			return true
+		}
+	}
+	return false
 }
 
 // isDependent reports whether the occurrence was triggered by the end of another task.

@@ -78,6 +78,7 @@ type member struct {
 	ahead   time.Duration         // offset of the node's wall clock
 
 	inEveryQuorum atomic.Bool // what the node believes
+	hung          atomic.Bool // its agent does nothing, so only a supervisor can end a program
 
 	programs []string
 	reg      *prometheus.Registry

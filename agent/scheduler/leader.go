@@ -29,6 +29,7 @@ const (
 type leader struct {
 	*Scheduler
 	term       uint64
+	began      time.Time
 	schedules  scheduleCache
 	inFlight   map[string]batch       // the batch of commands being proposed for each task
 	backoffs   map[string]taskBackoff // by task
@@ -58,7 +59,7 @@ type batchResult struct {
 
 func newLeader(s *Scheduler, term uint64) *leader {
 	return &leader{
-		Scheduler: s, term: term, schedules: newScheduleCache(), inFlight: map[string]batch{},
+		Scheduler: s, term: term, began: time.Now(), schedules: newScheduleCache(), inFlight: map[string]batch{},
 		backoffs: map[string]taskBackoff{}, warned: map[string]uint64{},
 		done: make(chan batchResult, maxRound), peers: s.cfg.PeersChanged,
 	}
@@ -130,6 +131,7 @@ func (l *leader) round(ctx context.Context, view fsm.View) time.Duration {
 	}
 	began := time.Now()
 	in := l.input(view)
+	in.Settled = in.Now.Add(settleTime - time.Since(l.began))
 	out := plan(in)
 	l.metrics.plan.Observe(time.Since(began).Seconds())
 	l.resume, l.waited, l.needsPeers = out.Resume, out.Waited, out.Waits || len(in.Open) > 0
@@ -167,6 +169,7 @@ func inputOf(view fsm.View, days scheduleCache, now time.Time) input {
 		slotLimits: slotLimitsIn(view), Paused: paused, PausedAt: pausedAt,
 		Names: document.NamesIn(view), Files: fileInputOf(view),
 		Applications: view.Owners(), Wishes: view.EngineWishes(), Restart: view.Restart,
+		OwnTasks: view.FeatureLevel() >= fsm.LevelSteadyRuns, ReloadsApp: func(t *fsm.Task) bool { return reloadsApp(view, t) },
 		Busy: map[string]bool{}, Claiming: map[fsm.Place]int{},
 	}
 }

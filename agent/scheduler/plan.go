@@ -17,6 +17,9 @@ import (
 const (
 	// claimTimeout is how long a node may take to start a claimed attempt.
 	claimTimeout = 15 * time.Second
+	// settleTime is how long a new leader declares no started attempt lost. After an outage, a worker needs up to maxRetryDelay to report
+	// a result that it already has.
+	settleTime = 10 * time.Second
 	// maxRound limits the commands of one round, and maxTaskRound those for one task, so that a long list of missed
 	// times does not delay other tasks.
 	maxRound     = 100
@@ -45,6 +48,8 @@ type input struct {
 	Applications []*fsm.Application
 	Wishes       fsm.EngineWishes
 	Restart      func(peer.ID) *fsm.Restart // a node's planned restart, or nil; the function may be nil too
+	ReloadsApp   func(*fsm.Task) bool       // see reloadsApp; it may be nil
+	OwnTasks     bool                       // whether all nodes start their own tasks during a planned restart
 	// LastPaused is when the leader last saw a task paused, for tasks with open occurrences.
 	LastPaused map[string]time.Time
 	// BlockedBy returns the name of the rule that forbids a task on a node or engine, or "" if none does. It is nil if there are no
@@ -52,6 +57,7 @@ type input struct {
 	BlockedBy func(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) string
 
 	Now      time.Time
+	Settled  time.Time         // see settleTime
 	Queue    time.Duration     // how long a run may wait for a busy node
 	Busy     map[string]bool   // tasks with commands in flight, which are skipped
 	Claiming map[fsm.Place]int // for each place, the claims that are proposed but not applied yet
@@ -135,6 +141,8 @@ type planner struct {
 	busy    map[placementClass]bool // classes for which every suitable node is full
 	writing []*fsm.Task             // tasks whose runs may be writing files; computed lazily by checkWrites
 	writes  map[string][]string     // cache of each task's write patterns
+
+	restarting []peer.ID // nodes that drain for a restart, and still get the runs that no other node can take
 }
 
 // placementClass identifies tasks that can run on the same nodes, as long as there are no rules.
@@ -185,6 +193,9 @@ func (p *planner) buildWorkers() {
 		}
 		p.status[n.ID], p.nodes[n.ID] = w.Status, n
 		p.workers = append(p.workers, w)
+		if p.OwnTasks && keepsOwnTasks(p.Restart(n.ID)) && p.stillWaits(n, p.Restart(n.ID)) {
+			p.restarting = append(p.restarting, n.ID)
+		}
 	}
 }
 
@@ -228,7 +239,11 @@ func (p *planner) expiry(o *fsm.Occurrence) (time.Time, string) {
 	status, member := p.status[o.Node]
 	if o.State == fsm.OccurrenceStarted {
 		at := o.LostAt(member).Time()
-		return at, fmt.Sprintf("node %s did not renew its lease for %s", p.name(o.Node), at.Sub(o.Renewed.Time()).Round(time.Second))
+		why := fmt.Sprintf("node %s did not renew its lease for %s", p.name(o.Node), at.Sub(o.Renewed.Time()).Round(time.Second))
+		if at.Before(p.Settled) {
+			return p.Settled, why
+		}
+		return at, why
 	}
 	// The attempt is claimed but not started. If its node is gone, it is lost at once.
 	switch {
@@ -343,8 +358,9 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	}
 	lack = p.withStuckNodes(t, need, lack)
 	need.Exclude = lack
-	free := make([]placement.Worker, 0, len(p.workers))
-	for _, w := range p.workers {
+	workers := p.withRestarting(need)
+	free := make([]placement.Worker, 0, len(workers))
+	for _, w := range workers {
 		if used := p.running[w.ID]; p.allows(t, used, w.Slots) {
 			w.Running = used.total()
 			free = append(free, w)
@@ -362,7 +378,7 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	// The URL probably belongs to an engine. But it may be another program's, so other nodes get the attempts that are left over.
 	if beside := need; callsLoopback(t) && need.Only == "" {
 		beside.BesideEngine, beside.Exclude = true, slices.Concat(lack, tried)
-		_, err := placement.PickPlace(beside, p.workers)
+		_, err := placement.PickPlace(beside, workers)
 		need.BesideEngine = err == nil
 	}
 	for _, avoid := range [][]peer.ID{slices.Concat(tried, behind), tried} {
@@ -378,8 +394,8 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	place, err := placement.PickPlace(need, free)
 	// Try again with the full nodes included. A run that only lacks a free slot may wait for a different time than one that no node
 	// suits.
-	if err != nil && len(free) < len(p.workers) {
-		if _, err = placement.PickPlace(need, p.workers); err == nil { // if this fails too, its error says what the nodes lack
+	if err != nil && len(free) < len(workers) {
+		if _, err = placement.PickPlace(need, workers); err == nil { // if this fails too, its error says what the nodes lack
 			err = p.busyError(t)
 			// Remember that the whole class is busy only if no rule, pin or missing file was involved, because those differ between
 			// tasks.
@@ -391,7 +407,7 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	// If only the files are missing, say so.
 	if err != nil && len(lack) > 0 && !errors.Is(err, errBusy) {
 		need.Exclude = nil
-		if _, e := placement.PickPlace(need, p.workers); e == nil {
+		if _, e := placement.PickPlace(need, workers); e == nil {
 			err = fmt.Errorf("no eligible node has %s", files)
 		}
 	}

@@ -125,7 +125,7 @@ func (r *taskRound) skipGap(first time.Time) bool {
 // staysQueued is a fast path for a due time that waits for a busy node, as most do when many are due at once.
 func (r *taskRound) staysQueued(due, following time.Time) bool {
 	latest := following.IsZero() || r.Now.Before(following)
-	if !latest || !r.busy[classOf(r.task)] || r.previous != nil || r.active != nil || r.Paused != "" || r.task.Spread != fsm.SpreadOne {
+	if !latest || !r.busy[classOf(r.task)] || r.previous != nil || r.active != nil || r.Paused != "" || r.spreads() {
 		return false
 	}
 	if !r.mayWait(due.Add(min(r.Queue, r.catchUp()))) {
@@ -169,7 +169,7 @@ func (r *taskRound) planDue(due, following time.Time) bool {
 		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf("%s: the next run (%s) was already due before this run could start",
 			r.missedPolicy(), formatTime(following)))
 	case err == nil:
-		if r.task.Spread != fsm.SpreadOne {
+		if r.spreads() {
 			_ = r.assign(stamp, nil) // cannot fail, because findPlace succeeded
 		} else {
 			r.claim(stamp, 1, place)
@@ -189,7 +189,7 @@ func (r *taskRound) findPlace() (fsm.Place, error) {
 	if r.active != nil {
 		return fsm.Place{}, fmt.Errorf("the run requested at %s is still %s", formatTime(r.active.Due.Time()), r.active.State)
 	}
-	if r.task.Spread != fsm.SpreadOne {
+	if r.spreads() {
 		_, err := r.spreadPlaces()
 		return fsm.Place{}, err
 	}
@@ -467,7 +467,7 @@ func (r *taskRound) maxWait(err error, most time.Duration) time.Duration {
 // row yet. The error says why there is no node.
 func (r *taskRound) assign(due fsm.Stamp, o *fsm.Occurrence) error {
 	// A run is spread only once. Its parts, and retries, are claimed like any other occurrence.
-	if r.task.Spread != fsm.SpreadOne && (o == nil || o.Attempt == 0 && o.Of == 0) {
+	if r.spreads() && (o == nil || o.Attempt == 0 && o.Of == 0) {
 		places, err := r.spreadPlaces()
 		if err == nil && !r.full() {
 			r.cmds = append(r.cmds, &fsm.SpreadOccurrence{OccurrenceID: fsm.OccurrenceID{Task: r.task.Name, Due: due}, Places: places})
@@ -484,6 +484,11 @@ func (r *taskRound) assign(due fsm.Stamp, o *fsm.Occurrence) error {
 	}
 	r.claim(due, attempt, place)
 	return nil
+}
+
+// spreads reports whether the task runs in all places. The parts run in turn unless the task says otherwise.
+func (r *taskRound) spreads() bool {
+	return r.task.Spread != fsm.SpreadOne || r.ReloadsApp != nil && r.ReloadsApp(r.task)
 }
 
 // spreadPlaces returns the nodes or engines for a spread run. It returns errBusy while parts of an earlier run are waiting for busy

@@ -37,7 +37,7 @@ type Job struct {
 	Action  fsm.Action
 	Call    fsm.Call   // ActionHTTP
 	Program string     // ActionExec
-	Zone    string     // the task's time zone; "" is UTC
+	Zone    string     // see ZoneOf
 	Values  []fsm.Pair // parameters supplied when the run was requested
 
 	Files     JobFiles          // the library files that the job may change
@@ -98,6 +98,9 @@ type Config struct {
 
 	// Stopping is closed when the node begins to shut down. Running jobs continue, but no new ones start. It may be nil.
 	Stopping <-chan struct{}
+
+	// Leaving reports whether the agent has decided to exit for a planned restart, so that no job may start. It may be nil.
+	Leaving func() bool
 
 	// StopTimeout limits how long a stopping worker waits for its jobs and their records; zero means DefaultStopTimeout.
 	StopTimeout time.Duration

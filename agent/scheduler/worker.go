@@ -124,8 +124,11 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 		return false
 	default:
 	}
+	if w.cfg.Leaving != nil && w.cfg.Leaving() {
+		return false
+	}
 	// Do not start a claim that was committed after the node stopped being active. An earlier claim is still started.
-	if n := v.Node(w.cfg.Self); n != nil && n.State != peer.StateActive && n.Modified < o.Fence {
+	if n := v.Node(w.cfg.Self); n != nil && n.State != peer.StateActive && n.Modified < o.Fence && !keepsOwnTasks(v.Restart(n.ID)) {
 		return false
 	}
 	if why, since := pauseOfAll(v); pauseHolds(t, o, why != "", since) && v.FeatureLevel() >= levelPauses {
@@ -166,7 +169,7 @@ func (w *worker) newJob(v fsm.View, o *fsm.Occurrence, t *fsm.Task) *job {
 		Task: o.Task, Due: o.Due.Time(), Attempt: o.Attempt, Fence: o.Fence, Engine: o.Engine, Lease: new(supervise.Deadline),
 	}}
 	if t != nil {
-		j.Document, j.Timeout, j.Zone = t.Document, t.Timeout, t.Zone
+		j.Document, j.Timeout, j.Zone = t.Document, t.Timeout, ZoneOf(v, t)
 		j.Action, j.Call, j.Program, j.Values = t.Action, t.Call, t.Program, o.Values
 		j.Files, j.Earlier, j.Dependent = filesOf(v, t), earlierRuns(v, t), isDependent(o)
 		j.Patience = t.CatchUp
@@ -240,6 +243,10 @@ const (
 // run starts the attempt, runs it under its lease, and records how it ended.
 func (j *job) run(ctx context.Context) jobState {
 	sent := time.Now() // leases count elapsed time, whatever the wall clock does
+	ends := sent.Add(fsm.LeaseAbort)
+	if j.cfg.Store.View().FeatureLevel() >= fsm.LevelSteadyRuns { // The level never falls, so the start will extend the lease.
+		ends = ends.Add(fsm.LeaseGrace)
+	}
 	err := j.propose(ctx, &fsm.StartOccurrence{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self})
 	switch {
 	case refusal(err) != nil:
@@ -248,13 +255,13 @@ func (j *job) run(ctx context.Context) jobState {
 	case err != nil, ctx.Err() != nil:
 		// The start may have been committed, so try to record the end. If it was not, the state rejects this record.
 		return j.recordEnd(Outcome{Err: stopCause(ctx)})
-	case time.Since(sent) >= fsm.LeaseAbort: // the lease ran out before the work could begin
+	case !time.Now().Before(ends): // the lease ran out before the work could begin
 		return j.recordEnd(Outcome{Err: errors.New(tooLate)})
 	}
 	if j.Attempt == 1 {
 		j.metrics.lateness.WithLabelValues("start").Observe(j.cfg.Now().Sub(j.Due).Seconds())
 	}
-	out, published := j.launch(ctx, sent)
+	out, published := j.launch(ctx, sent, ends)
 	if published {
 		return jobDone
 	}
@@ -274,18 +281,19 @@ func (j *job) abandon() jobState {
 	return j.recordEnd(Outcome{Err: errors.New(restarted)})
 }
 
-// launch runs the job while its lease is valid, and publishes the files that it wrote. sent is when the start was proposed. If
-// published is true, the attempt's outcome has already been recorded together with the files.
-func (j *job) launch(node context.Context, sent time.Time) (out Outcome, published bool) {
+// launch runs the job while its lease is valid, and publishes the files that it wrote. sent is when the start was proposed, and
+// ends when its lease ends. If published is true, the attempt's outcome has already been recorded together with the files.
+func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, published bool) {
 	j.metrics.running.Inc()
 	defer j.metrics.running.Dec()
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(node))
 	defer context.AfterFunc(node, func() { cancel(stopCause(node)) })()
 	renewing, endLease := context.WithCancel(ctx)
 	kept := make(chan struct{})
+	j.Lease.Set(ends) // The work may begin before renewLease does.
 	go func() {
 		defer close(kept)
-		j.renewLease(renewing, cancel, sent)
+		j.renewLease(renewing, cancel, sent, ends)
 	}()
 	defer func() {
 		endLease()
@@ -390,11 +398,15 @@ func (j *job) work(ctx context.Context, endLease func()) Outcome {
 
 // renewLease renews the lease until ctx ends. It cancels the work when the last acknowledged renewal
 // was sent fsm.LeaseAbort ago, plus its extension, or when the lease is lost.
-func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, sent time.Time) {
+func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, sent, deadline time.Time) {
 	// Abort the run from a timer, because that fires even while a renewal hangs.
-	deadline := sent.Add(fsm.LeaseAbort)
 	abort := time.AfterFunc(time.Until(deadline), func() { cancel(errLeaseExpired) })
 	defer abort.Stop()
+	moveDeadline := func(to time.Time) {
+		deadline = to
+		abort.Reset(time.Until(to))
+		j.Lease.Set(to)
+	}
 	pause := renewalPause(time.Since(sent))
 	// A longer lease never follows a shorter one, because the shorter one's renewal might arrive late and end it.
 	extends := j.mayExtend()
@@ -415,15 +427,13 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 			lasts += by
 		}
 		if at.Add(lasts).Before(deadline) { // A shorter lease may take effect even if it is not acknowledged.
-			deadline = at.Add(lasts)
-			abort.Reset(time.Until(deadline))
+			moveDeadline(at.Add(lasts))
 		}
 		_, err := j.apply(ctx, fsm.Proposal{Known: j.cfg.Store.View().Revision(), Command: renewal})
 		switch {
 		case err == nil:
 			j.metrics.renewals.WithLabelValues("ok").Inc()
-			deadline = at.Add(lasts)
-			abort.Reset(time.Until(deadline))
+			moveDeadline(at.Add(lasts))
 			pause = renewalPause(time.Since(at))
 		case refusal(err) != nil:
 			j.metrics.renewals.WithLabelValues("refused").Inc()

@@ -421,7 +421,7 @@ func TestLeaseIsRenewedDuringLongRun(t *testing.T) {
 	})
 }
 
-// The node that runs an attempt crashes: the attempt is lost 45 s after its last renewal, and the
+// The node that runs an attempt crashes: the attempt is lost 105 s after its last renewal, and the
 // next one runs elsewhere.
 func TestCrashedWorkersRunMovesAfterLeaseExpires(t *testing.T) {
 	bubble(t, func(t *testing.T) {
@@ -439,16 +439,16 @@ func TestCrashedWorkersRunMovesAfterLeaseExpires(t *testing.T) {
 		renewed := c.only("sales").Renewed.Time()
 		dead.crash()
 		dead.gossip(peer.StatusFailed)
-		time.Sleep(2 * time.Minute)
+		time.Sleep(3 * time.Minute)
 		c.check()
 		o := c.only("sales")
 		if o.State != fsm.OccurrenceSucceeded || o.Attempt != 2 || o.Node == dead.id || len(o.History) != 1 {
 			t.Fatalf("occurrence %+v, want the second attempt to succeed elsewhere", o)
 		}
 		lost := o.History[0]
-		after := lost.Ended.Time().Sub(renewed)
-		if lost.State != fsm.OccurrenceLost || after < fsm.LeaseLost || after > fsm.LeaseLost+100*time.Millisecond {
-			t.Errorf("first attempt %s after %s, want lost after %s", lost.State, after, fsm.LeaseLost)
+		after, lease := lost.Ended.Time().Sub(renewed), fsm.LeaseLost+fsm.LeaseGrace
+		if lost.State != fsm.OccurrenceLost || after < lease || after > lease+100*time.Millisecond {
+			t.Errorf("first attempt %s after %s, want lost after %s", lost.State, after, lease)
 		}
 	})
 }
@@ -589,8 +589,8 @@ func TestRunIsAbortedIfLeaseRenewalsAreNotAcknowledged(t *testing.T) {
 			t.Errorf("the run is %s (%s), want failed: %s", o.State, o.Error, errLeaseExpired)
 		}
 		l := c.launches("sales")[0]
-		if d := l.end.Sub(l.begin); d > fsm.LeaseAbort {
-			t.Errorf("aborted after %s, want at most %s", d, fsm.LeaseAbort)
+		if d := l.end.Sub(l.begin); d > fsm.LeaseAbort+fsm.LeaseGrace {
+			t.Errorf("aborted after %s, want at most %s", d, fsm.LeaseAbort+fsm.LeaseGrace)
 		}
 	})
 }
@@ -625,7 +625,7 @@ func TestStartConfirmedTooLateLaunchesNothing(t *testing.T) {
 		c.fault = func(_ peer.ID, cmd fsm.Command) fault {
 			if _, start := cmd.(*fsm.StartOccurrence); start {
 				n++
-				return fault{lostAck: n <= 2}
+				return fault{lostAck: n <= 7}
 			}
 			return fault{}
 		}
@@ -633,7 +633,7 @@ func TestStartConfirmedTooLateLaunchesNothing(t *testing.T) {
 		task.Attempts = 1
 		c.put(task)
 		c.lead(c.nodes[0])
-		time.Sleep(time.Minute)
+		time.Sleep(2 * time.Minute)
 		c.check()
 		if o := c.only("sales"); o.State != fsm.OccurrenceFailed || o.Error != tooLate || len(c.launches("sales")) != 0 {
 			t.Errorf("occurrence = %+v after %d launches, want failed as too late, without a launch", o, len(c.launches("sales")))

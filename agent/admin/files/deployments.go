@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
@@ -37,6 +38,11 @@ func Deployments(v fsm.View, app string, limit int) (out []api.Deployment) {
 	}
 	out = append(out, slices.SortedFunc(maps.Values(inferred), func(a, b api.Deployment) int { return cmp.Compare(b.Revision, a.Revision) })...)
 	out = out[:min(len(out), limit)]
+	for i, d := range out {
+		if id, ok := strings.CutPrefix(d.By, "token:"); ok && v.Token(id) != nil {
+			out[i].ByName = v.Token(id).Name
+		}
+	}
 	isRemoval := func(d api.Deployment) bool {
 		return d.Number == 0 && v.FilesAt(v.Library(api.AppsLibrary), app, d.Revision) == nil
 	}

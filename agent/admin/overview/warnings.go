@@ -224,7 +224,7 @@ const newUsersAdvice = "see docs/operate/runbook.md#new-users-are-refused"
 // door.
 func (s State) newUserWarnings() []api.Warning {
 	all := s.newUsers()
-	if len(all.Refused) == 0 {
+	if len(all.Refused) == 0 || s.expectsNoUsers() {
 		return nil
 	}
 	first := all.Refused[0].Reason
@@ -237,6 +237,12 @@ func (s State) newUserWarnings() []api.Warning {
 			fmt.Sprintf("new users are refused at the door of %s: %s", r.Node.Name, r.Reason), newUsersAdvice))
 	}
 	return out
+}
+
+// expectsNoUsers reports whether the cluster is used only for files or tasks.
+func (s State) expectsNoUsers() bool {
+	hasEngine := slices.ContainsFunc(s.View.Nodes(), func(n *fsm.Node) bool { return len(n.Engines) > 0 })
+	return !hasEngine && len(s.View.Applications()) == 0 && len(s.View.Libraries())+len(s.View.Tasks()) > 0
 }
 
 // electionTime is how long the lack of a leader is considered an ordinary election.

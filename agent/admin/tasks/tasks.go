@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/library/logarchive"
+	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -268,6 +269,9 @@ func (h *handlers) taskOf(c *rest.Call, v fsm.View, t *fsm.Task, n int, failures
 	}
 	out.Next = rest.NonNil(h.nextDue(c, v, t, n))
 	out.Open = len(v.OpenOf(t.Name))
+	if t.Zone == "" && t.Action == fsm.ActionExec {
+		out.InheritedZone = scheduler.ZoneOf(v, t)
+	}
 	if last := v.LastOccurrence(t.Name); last != nil {
 		o := occurrenceOf(v, last)
 		out.Last = &o

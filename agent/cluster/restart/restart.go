@@ -51,6 +51,7 @@ type Restarter struct {
 	Spare func(context.Context) bool
 
 	keepsApps atomic.Bool
+	leaving   atomic.Bool
 
 	mu      sync.Mutex
 	overdue uint64 // the revision of the last restart whose deadline has passed
@@ -76,11 +77,14 @@ func (r *Restarter) Run(ctx context.Context) error {
 		case r.Boot > planned.Boot:
 			r.finish(ctx, v, planned)
 		case planned.Exit && !r.Now().Before(checkAfter) && len(v.RunsOn(r.Self)) == 0 && r.Drained(v, planned.Created) && r.Spare(ctx):
-			if r.prepareExit(ctx, planned) {
+			r.leaving.Store(true) // A run that is claimed from now on does not start, and the next line sees any earlier one.
+			isIdle := len(r.View().RunsOn(r.Self)) == 0
+			if isIdle && r.prepareExit(ctx, planned) {
 				close(r.Exit)
 				return nil
 			}
-			if now := r.View().Restart(r.Self); now != nil && now.Created == planned.Created { // Otherwise it was only planned again.
+			r.leaving.Store(false)
+			if now := r.View().Restart(r.Self); isIdle && now != nil && now.Created == planned.Created { // Otherwise it was only planned again.
 				checkAfter = r.Now().Add(checkEvery)
 			}
 		}
@@ -106,6 +110,9 @@ func (r *Restarter) noteOutdated() {
 		}
 	}
 }
+
+// Leaving reports whether the agent is about to exit, and so must start no run.
+func (r *Restarter) Leaving() bool { return r.leaving.Load() }
 
 // KeepsApps reports whether the agent is exiting for a restart during which its apps keep running.
 func (r *Restarter) KeepsApps() bool { return r.keepsApps.Load() }

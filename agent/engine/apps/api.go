@@ -212,6 +212,9 @@ func (s *Server) postReload(r *http.Request) (result any) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), req.Timeout())
 	defer cancel()
+	if req.Task != "" && !s.awaitLull(ctx, req) {
+		return problem(http.StatusGatewayTimeout, engine.CodeTimeout, "the reload ended while it was waiting for the app's users")
+	}
 	var p *process
 	began := time.Now()
 	s.requestScan() // Scan now, because the previous task of a chain may just have changed the folder.
@@ -238,6 +241,27 @@ func (s *Server) postReload(r *http.Request) (result any) {
 		return problem(http.StatusConflict, engine.CodeStaleFence, "a later reload or deployment took its place")
 	}
 	return problem(http.StatusInternalServerError, engine.CodeFailed, "the app did not start: "+p.ended.Error()+"; see usher document log")
+}
+
+// awaitLull waits until an app with one process has no work, because a reload would end its pages. It leaves enough of the reload's time
+// for the process to stop and the next to start, or half of it. It returns false if ctx or the server ends.
+func (s *Server) awaitLull(ctx context.Context, req engine.ReloadRequest) bool {
+	began, noted := time.Now(), false
+	return s.await(ctx, func() bool {
+		a := s.document(req.Document)
+		if a == nil || len(a.versions) == 0 || !slices.ContainsFunc(a.processes, func(p *process) bool { return p.ready && p.version.single }) {
+			return true
+		}
+		limit := req.Timeout() - min(busyGrace+time.Duration(a.newest().StartTimeout), req.Timeout()/2)
+		if !a.hasWork(time.Now()) || time.Since(began) >= limit {
+			return true
+		}
+		if !noted {
+			noted = true
+			a.log.add(fmt.Sprintf("usher: a reload by task %s waits for up to %s until the app is not in use", oneLine(req.Task, maxLine), limit))
+		}
+		return false
+	})
 }
 
 // beginReload starts a process of the app's newest version and returns it. If the reload is refused, or the app is merely idle, it

@@ -23,6 +23,9 @@ const (
 	crashWarning = time.Hour        // a crash is reported for this long
 	failedFor    = 10 * time.Minute // how long after its retry was due a failed start still counts for cannotStart
 	maxVersions  = 4
+
+	computingFor = 10 * time.Second // a process counts as computing for this long after it has used the CPU
+	overtime     = time.Hour        // how long after its idle_timeout a busy process may run if it is outdated or only blocked
 )
 
 const killedText = "a process did not exit in time and was killed, so any data that it saves at exit is lost"
@@ -65,7 +68,8 @@ type app struct {
 
 	launched    []*process // those whose program runs, including those that are stopping
 	interrupted bool       // launch has stopped a process that was ready, and no other is ready yet
-	killed      time.Time  // when a process of a single version was last killed because it did not exit
+	killed      time.Time  // when a process was last stopped before it had finished its work or its exit
+	killText    string     // which of these it was
 
 	size        int64       // the memory of its largest process, when it last had one that was ready
 	blocks      []time.Time // when the last blocks ended
@@ -115,6 +119,12 @@ type process struct {
 	open     int // requests in progress
 	bytes    int64
 	seconds  float64 // CPU time at the last measurement
+
+	unanswered int       // requests to which it has not begun to respond, even if their clients have left; only in an app with data
+	share      float64   // the CPU seconds between the last two measurements
+	computed   time.Time // when it last used the CPU noticeably
+	awaited    time.Time // when a request last waited because the process did not respond
+	stopped    time.Time // when it was told to stop; set once, before its signal
 
 	atRoot   bool     // its app had a host of its own when it started
 	warning  string   // about the check of its first session
@@ -184,6 +194,13 @@ func (u *session) leaves(reload, inside bool, now time.Time) bool {
 
 func (p *process) silent(now time.Time, d time.Duration) bool {
 	return p.ready && !p.probed.IsZero() && now.Sub(p.probed) >= d
+}
+
+func (p *process) computes(now time.Time) bool { return now.Sub(p.computed) < computingFor }
+
+// busy reports whether a process is working, even if it has no users.
+func (p *process) busy(now time.Time) bool {
+	return p.ready && (p.computes(now) || p.silent(now, blockedAfter) || p.unanswered > 0)
 }
 
 func (a *app) session(id string, now time.Time) *session {
@@ -273,13 +290,18 @@ func (a *app) unused(now time.Time, room int64) (out []*process) {
 	for _, p := range slices.Backward(a.processes) {
 		idle := now.Sub(p.used) >= time.Duration(p.version.IdleTimeout)
 		others := func() []*process { return where(left, func(q *process) bool { return q != p }) }
+		blocksUser := p.silent(now, hungAfter) && now.Sub(p.awaited) < blockedAfter
+		overran := now.Sub(p.used) >= time.Duration(p.version.IdleTimeout)+overtime && (p.outdated || !p.computes(now))
 		switch {
 		case !p.ready || p.open > 0: // A process that is starting or serving a request keeps running.
+		case blocksUser:
+			out, left = append(out, p), others()
+		case p.busy(now) && !overran:
 		case p.outdated && (idle || users[p] == 0):
 			out = append(out, p)
 		case p.outdated:
 		// An idle process stays if a spare would have to replace it at once.
-		case idle && len(left) > p.version.Keep && (room <= 0 || !a.nearlyFull(v, others(), users, now)) || p.silent(now, hungAfter):
+		case idle && len(left) > p.version.Keep && (room <= 0 || !a.nearlyFull(v, others(), users, now)):
 			out, left = append(out, p), others()
 		}
 	}
@@ -374,7 +396,7 @@ func (a *app) end(p *process, why error, now time.Time) {
 func (a *app) crashReport(now time.Time) string {
 	switch {
 	case now.Sub(a.killed) < crashWarning && a.killed.After(a.crashed):
-		return killedText
+		return a.killText
 	case a.crashes == 0 || now.Sub(a.crashed) >= crashWarning:
 		if large := where(a.processes, func(p *process) bool { return p.large }); len(large) > 0 {
 			return "a process has reached 80% of its memory limit " + large[0].version.memoryAdvice()

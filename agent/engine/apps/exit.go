@@ -78,5 +78,10 @@ func (a *app) inUse(now time.Time) bool {
 	starts := slices.ContainsFunc(a.processes, func(p *process) bool { return !p.ready })
 	isTried := slices.ContainsFunc(a.trials, func(t *trial) bool { return t.State == api.TrialStarting || now.Sub(t.asked) < retireEvery })
 	isDeployed := a.updating || starts || isTried
-	return mayReconnect || isDeployed || len(a.users(now)) > 0
+	return mayReconnect || isDeployed || a.hasWork(now)
+}
+
+// hasWork reports whether an app has users, or a process that is busy.
+func (a *app) hasWork(now time.Time) bool {
+	return len(a.users(now)) > 0 || slices.ContainsFunc(a.processes, func(p *process) bool { return p.busy(now) })
 }

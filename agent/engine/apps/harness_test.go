@@ -114,7 +114,7 @@ func (w *testServer) Measure(context.Context, []int) map[int]meter.Usage {
 
 func (w *testServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o supervise.Options) error {
 	code, _ := os.ReadFile(filepath.Join(cmd.Dir, "main"))
-	f := &fakeApp{cmd: cmd, code: string(code), pid: int(w.starts.Add(1)), probes: &w.probes, pagesFail: &w.pagesFail}
+	f := &fakeApp{cmd: cmd, out: out, code: string(code), pid: int(w.starts.Add(1)), probes: &w.probes, pagesFail: &w.pagesFail}
 	f.ctx, f.exit = context.WithCancelCause(ctx)
 	defer f.exit(nil)
 	o.Started(f.pid)
@@ -132,7 +132,11 @@ func (w *testServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o su
 		closePort = w.serve(cmd.Args[1], f)
 		defer closePort()
 	}
-	switch <-f.ctx.Done(); f.code {
+	<-f.ctx.Done()
+	if done := time.Unix(0, f.busy.Load()); f.code == "like R" && done.After(time.Now()) {
+		io.WriteString(out, "the computation was cut\n")
+	}
+	switch f.code {
 	case "stops slowly":
 		time.Sleep(time.Minute)
 	case "waits for a thread":
@@ -156,6 +160,7 @@ func (w *testServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o su
 
 type fakeApp struct {
 	cmd    *exec.Cmd
+	out    io.Writer
 	code   string
 	pid    int
 	ctx    context.Context
@@ -225,6 +230,14 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			}
 			c.CloseNow()
 		}
+	case path == "/save": // Like Flask, it goes on without its client, and drops the request at a signal.
+		d, _ := time.ParseDuration(r.FormValue("for"))
+		if cadence.Sleep(f.ctx, d) == nil {
+			io.WriteString(f.out, "saved\n")
+		}
+	case path == "/stream":
+		http.NewResponseController(w).Flush()
+		_ = cadence.Sleep(f.ctx, time.Hour)
 	case path == "/block":
 		f.busy.Store(time.Now().Add(time.Hour).UnixNano())
 	case path == "/crash":

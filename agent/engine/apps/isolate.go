@@ -252,7 +252,9 @@ func (s *Server) runProgram(ctx context.Context, p *process, cmd *exec.Cmd, out 
 	if p.version.lowered != "" {
 		out.note("this node's ceilings lower the app's settings to" + p.version.lowered)
 	}
-	return s.o.system.run(ctx, cmd, out, o)
+	signal, exited := s.untilSignal(ctx, p, out)
+	defer exited()
+	return s.o.system.run(signal, cmd, out, o)
 }
 
 // ceilings are the highest values that an app can set.

@@ -4,12 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/fstest"
 	"time"
@@ -100,6 +103,17 @@ type realApp struct {
 	s       *Server
 	url     string
 	browser *browser.Browser
+
+	conns   sync.Map // the door's connections
+	refuses atomic.Bool
+}
+
+// disconnect makes the door end all connections and refuse further requests, as in a drain.
+func (r *realApp) disconnect() {
+	r.refuses.Store(true)
+	for conn := range r.conns.Range {
+		conn.(net.Conn).Close()
+	}
 }
 
 func openRealApp(t *testing.T, files fs.FS) *realApp {
@@ -110,7 +124,11 @@ func openRealApp(t *testing.T, files fs.FS) *realApp {
 	r.write("a/version", "v1", "_shared/version.R", "shared <- 'shared'")
 	r.s, err = Open(r.o)
 	testkit.OK(t, err)
-	door := httptest.NewServer(http.StripPrefix("/bi", http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+	door := httptest.NewUnstartedServer(http.StripPrefix("/bi", http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if r.refuses.Load() {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
 		for name, value := range map[string]string{
 			headerSession: "ada", headerPrefix: "/bi", "X-Forwarded-Host": req.Host, "X-Forwarded-Proto": "http", "X-Forwarded-For": "192.0.2.1",
 		} {
@@ -118,6 +136,8 @@ func openRealApp(t *testing.T, files fs.FS) *realApp {
 		}
 		r.s.ServeHTTP(w, req)
 	})))
+	door.Config.ConnState = func(conn net.Conn, _ http.ConnState) { r.conns.Store(conn, true) }
+	door.Start()
 	t.Cleanup(func() {
 		testkit.OK(t, r.s.Close())
 		door.Close()

@@ -1,4 +1,5 @@
 # Starts an app as a server does. The arguments are the framework, the main file, the port and the app's public path.
+import contextlib
 import importlib
 import json
 import logging
@@ -8,6 +9,8 @@ import runpy
 import secrets
 import sys
 import tempfile
+import threading
+import time
 import urllib.parse
 from typing import Any, Callable
 
@@ -35,6 +38,40 @@ def run_script(of: type, method: str, **forced: Any) -> None:
 
     setattr(of, method, start)
     start(find(runpy.run_path(str(script), run_name="__main__"), of))
+
+
+def report_work(is_working: Callable[[], bool]) -> None:
+    """Keeps a file in existence while the framework runs a user's code outside any request, so that a planned stop waits for that."""
+    marker: pathlib.Path = pathlib.Path(tempfile.gettempdir(), "usher-working")
+
+    def watch() -> None:
+        while True:
+            time.sleep(0.1)
+            with contextlib.suppress(Exception):  # The framework may not have started yet.
+                if is_working():
+                    marker.touch()
+                else:
+                    marker.unlink()
+
+    threading.Thread(target=watch, daemon=True).start()
+
+
+def report_work_in_gradio() -> None:
+    from gradio.queueing import Queue
+
+    original: Callable[..., Any] = Queue.start
+
+    def start(queue: Any, *arguments: Any, **options: Any) -> Any:
+        report_work(lambda: any(queue.active_jobs))
+        return original(queue, *arguments, **options)
+
+    Queue.start = start
+
+
+def report_work_in_voila() -> None:
+    from voila.app import Voila
+
+    report_work(lambda: any(kernel.execution_state == "busy" for kernel in list(Voila._instance.kernel_manager._kernels.values())))
 
 
 def run_command(*arguments: str) -> None:
@@ -69,7 +106,6 @@ def serve_flask(app: Any, *_: Any, **__: Any) -> None:
     if app.config["APPLICATION_ROOT"] == "/":  # This is the path of the session cookie, whose name all Flask apps share.
         app.config["APPLICATION_ROOT"] = prefix or "/"
     app.debug = False
-    logging.getLogger("werkzeug").setLevel(logging.WARNING)  # It would log each request.
     run_simple("127.0.0.1", int(port), below_prefix, threaded=True)
     sys.exit()
 
@@ -110,6 +146,7 @@ def report_errors_in_voila() -> None:
 
 # Gradio calls one of these itself. They only report that it has started.
 require_engine(*["/gradio_api/startup-events", "/startup-events"] if framework == "gradio" else [])
+logging.getLogger("werkzeug").setLevel(logging.WARNING)  # It would log each request of Flask and Dash.
 if framework == "dash":
     os.environ["DASH_REQUESTS_PATHNAME_PREFIX"] = prefix + "/"
     os.environ.update(HOST="127.0.0.1", PORT=port)  # Some versions prefer these to the arguments.
@@ -120,6 +157,8 @@ elif framework == "gradio":
     os.environ.setdefault("GRADIO_ANALYTICS_ENABLED", "False")
     import gradio
 
+    with contextlib.suppress(ImportError, AttributeError):  # Another version may differ, and must still start.
+        report_work_in_gradio()
     run_script(gradio.Blocks, "launch", server_name="127.0.0.1", server_port=int(port), root_path=prefix, show_error=show_errors,
                share=False, inbrowser=False, prevent_thread_lock=False)
 elif framework == "fastapi":
@@ -150,6 +189,7 @@ elif framework == "voila":
         use_packages_in_jupyter()
     if show_errors:
         report_errors_in_voila()
+    report_work_in_voila()
     private: "list[str]" = []
     if sys.platform == "linux":
         # Any program could read a kernel's output from a TCP port. The path of a Unix socket must be short, as this alias is.

@@ -86,6 +86,28 @@ func TestAppFindsTheOnlyNodeOnWhichItStarts(t *testing.T) {
 	})
 }
 
+func TestAppLeavesAHomeWhoseEngineIsDown(t *testing.T) {
+	forSeeds(t, 2, 10, func(t *testing.T, r *rand.Rand) {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDataModel(t, r)
+			d.planned = true
+			d.add(d.machines[0])
+			broken := d.machine(d.View().Home(d.library(), "a").Node)
+			time.Sleep(30 * time.Second) // The agents learn which apps their engines have.
+			broken.stopEngine()
+			broken.mu.Lock()
+			broken.used = time.Now().Add(time.Hour) // Its door has a session until that is displaced.
+			broken.mu.Unlock()
+			time.Sleep(90 * time.Second)
+			if d.View().Home(d.library(), "a").IsAt(broken.id) {
+				t.Error("the node is still the app's home, want it released")
+			}
+			broken.Displace(t.Context(), "", false)
+			d.finish()
+		})
+	})
+}
+
 func newDataModel(t *testing.T, r *rand.Rand) *dataModel {
 	d := &dataModel{
 		story: story{t, time.Now()}, r: r, planned: r.IntN(3) == 0, atExit: r.IntN(3) > 0, exitDelay: time.Duration(r.IntN(4)*r.IntN(3)) * time.Second,
@@ -392,7 +414,8 @@ func (s *dataSystem) run(ctx context.Context, cmd *exec.Cmd, _ io.Writer, o supe
 }
 
 func (p *dataProcess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == "/hold" {
+	if r.URL.Path == "/hold" { // A stream stands for an open page.
+		http.NewResponseController(w).Flush()
 		<-r.Context().Done()
 		return
 	}

@@ -193,8 +193,8 @@ func (s *Server) supervision(p *process, out *output) supervise.Options {
 			grace, saves := exitGrace, false
 			s.locked(func() { saves = p.version.single && p.ready })
 			// A process that has failed may be filling the memory, so it gets extra time only if it has data to save.
-			if errors.Is(cause, errUnused) || errors.Is(cause, context.Canceled) {
-				grace = s.graceOf(p)
+			if isPlanned(cause) {
+				grace = max(min(s.graceOf(p), busyGrace-time.Since(p.stopped).Round(time.Second)+failedGrace), exitGrace)
 			} else if !saves {
 				return 0
 			}
@@ -213,7 +213,7 @@ func (s *Server) reportKill(p *process, out *output) {
 	out.note(killedText)
 	s.locked(func() {
 		if p.version.single && p.ready {
-			p.app.killed = time.Now()
+			p.app.killed, p.app.killText = time.Now(), killedText
 		}
 	})
 }
@@ -404,9 +404,11 @@ func (s *Server) maintain() {
 	for before := time.Now(); cadence.Sleep(s.ctx, time.Second) == nil; {
 		var pids []int
 		s.locked(func() {
-			for _, p := range s.processes() {
-				if p.pid != 0 {
-					pids = append(pids, p.pid)
+			for _, a := range s.apps {
+				for _, p := range a.launched {
+					if p.pid != 0 {
+						pids = append(pids, p.pid)
+					}
 				}
 			}
 			for _, k := range s.packages {
@@ -435,16 +437,21 @@ func (s *Server) maintain() {
 // account records a measurement, enforces the memory limit, and returns the CPU seconds used since the last measurement.
 func (a *app) account(usage map[int]meter.Usage, now time.Time) (seconds float64) {
 	var largest int64
+	for _, p := range a.launched { // These include the processes that wait for their stop signal.
+		p.share, p.seconds = max(usage[p.pid].Seconds-p.seconds, 0), usage[p.pid].Seconds
+		if seconds += p.share; p.share >= computing {
+			p.active, p.computed = now, now
+		}
+	}
 	for _, p := range slices.Clone(a.processes) {
 		u := usage[p.pid]
-		seconds += max(u.Seconds-p.seconds, 0)
-		if p.received.Swap(false) || u.Seconds-p.seconds >= computing {
+		if p.received.Swap(false) {
 			p.active = now
 		}
 		if p.ready {
 			largest = max(largest, u.Bytes)
 		}
-		p.bytes, p.seconds = u.Bytes, u.Seconds
+		p.bytes = u.Bytes
 		if p.large = p.large || p.bytes > int64(p.version.Memory)/5*4; p.bytes > int64(p.version.Memory) {
 			a.end(p, fmt.Errorf("%w %s", errMemory, p.version.memoryAdvice()), now)
 		}

@@ -40,6 +40,7 @@ type visit struct {
 	page   bool   // a browser is loading a page
 
 	title   string
+	saves   bool // the app has data
 	session *session
 	process *process
 	awaited *process   // the process that it waited for at the last attempt
@@ -158,10 +159,14 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 
 // forward passes a visit on to its process, and the response to assets, which wraps w.
 func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
+	var transport http.RoundTripper = repeater{s, v}
+	if v.saves && !v.socket() && len(v.earlier) == 0 { // A repeated request needs the visit, which ends with its client.
+		transport = finisher{s, v.process, s.transport}
+	}
 	// ReverseProxy is safe here, because the door has already rejected or removed the unsafe parts of a request that ReverseProxy would
 	// forward.
 	(&httputil.ReverseProxy{
-		Transport: repeater{s, v}, ErrorLog: logs.Std(s.o.Log, zerolog.DebugLevel),
+		Transport: transport, ErrorLog: logs.Std(s.o.Log, zerolog.DebugLevel),
 		ModifyResponse: func(resp *http.Response) error {
 			s.rewriteLocation(resp, v)
 			v.limitCaching(resp.Header)
@@ -239,12 +244,14 @@ func (s *Server) admit(v *visit, now time.Time) error {
 	case p.silent(now, blockedAfter) && (u.open == 0 || !v.page):
 		// The process is busy. A navigation from an open page is exempt and is forwarded anyway, because it may be a download, and the
 		// waiting page would replace the open page.
+		p.awaited = now
 		return errBusy
 	case !u.served && u.state == nil && p.unconfirmed(v.since): // The agent does not wait when it hands over a state.
 		p.requestProbe(now)
 		return errProbing
 	}
 	p.received.Store(true)
+	v.saves = p.version.single || a.hasFolder
 	v.process, u.served, u.socket = p, true, u.socket || v.socket()
 	if v.earlier = u.earlier(a, now); v.socket() {
 		u.sockets[p]++

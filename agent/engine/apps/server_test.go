@@ -129,7 +129,7 @@ func TestBlockedProcessIsAvoidedAndThenReplaced(t *testing.T) {
 		w.has(w.get("ada", "/a/"), "503 a is busy")
 		w.wait(time.Minute)
 		w.has(w.page("ada", "/a/"), "process 2.")
-		w.equal("processes", w.alive.Load(), 1)
+		w.equal("processes while nobody waits for the blocked one", w.alive.Load(), 2)
 	})
 }
 

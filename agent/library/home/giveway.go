@@ -16,7 +16,7 @@ const (
 	insistUntil = 2 * time.Minute
 )
 
-// Serving returns the cluster's engines that have an app. An engine's value is false if no version starts there.
+// Serving returns the cluster's engines that have an app. An engine's value is false if no version starts there. The caller owns the map.
 type Serving func(app string) map[peer.EngineID]bool
 
 // isBetterElsewhere reports whether an app does not start on the engine own, and has not failed on another node that could be its home.

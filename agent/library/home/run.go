@@ -39,6 +39,8 @@ type Engine interface {
 	Unload(ctx context.Context, document string) (busy bool)
 	// Apps returns the documents, and those among them that should run even without users, if this is usher's own engine for apps.
 	Apps() (all, kept []string, ok bool)
+	// DeadFor returns how long the engine has been refusing connections, or zero.
+	DeadFor() time.Duration
 	// Start lets an app start the processes that it should have without users.
 	Start(ctx context.Context, app string)
 	// Repair gives the agent access to all files in an app's data folder.
@@ -123,7 +125,11 @@ func (h *Homes) tendEngines(
 			runsApps = true
 			for _, name := range slices.Concat(h.pausedNames(), e.Running(), all) { // The engine no longer lists an app that was removed.
 				if d, ok := locate(v, name); ok {
-					apps[d.key()] = app{d, e, name, slices.Contains(kept, name), stays, isBetterElsewhere(v, d.library, id, serving(name))}
+					engines := serving(name)
+					if e.DeadFor() >= lostAfter { // No version starts here either.
+						engines[id] = false
+					}
+					apps[d.key()] = app{d, e, name, slices.Contains(kept, name), stays, isBetterElsewhere(v, d.library, id, engines)}
 				}
 			}
 		}

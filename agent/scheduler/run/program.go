@@ -92,8 +92,8 @@ const stopGrace = 5 * time.Second
 // returned as an *Error.
 //
 // The program runs as the agent's user in its own process group, in the root directory, with empty standard input. Its environment
-// contains only PATH, HOME, LANG, TZ and env, because the agent's environment may contain secrets. A task's author must not control
-// the names in env: LD_PRELOAD or BASH_ENV would allow arbitrary code execution. Windows adds the account's usual variables.
+// contains only PATH, HOME, USER, LOGNAME, LANG, TZ and env, because the agent's environment may contain secrets. A task's author must
+// not control the names in env: LD_PRELOAD or BASH_ENV would allow arbitrary code execution. Windows adds the account's usual variables.
 //
 // When ctx ends, the program and its children receive SIGTERM and are killed 5 s later, and the error wraps the context's cause. On
 // Windows they are killed immediately. On Linux and Windows this covers every descendant, and they are also killed if the agent

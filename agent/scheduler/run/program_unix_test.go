@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -68,6 +69,9 @@ func TestProgramDoesNotInheritAgentsEnvironment(t *testing.T) {
 	slices.Sort(got)
 	want := []string{
 		"HOME=/home/ada", "LANG=C.UTF-8", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "TZ=Asia/Tokyo", "USHER_TASK=a b",
+	}
+	if account, err := user.Current(); err == nil {
+		want = slices.Sorted(slices.Values(append(want, "LOGNAME="+account.Username, "USER="+account.Username)))
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("environment = %q\nwant %q", got, want)

@@ -193,3 +193,17 @@ func TestRunNamesTheBackgroundProcessesThatItKills(t *testing.T) {
 		}
 	}
 }
+
+// The context never ends here, as in an agent that hangs.
+func TestSupervisorKillsAProgramAtItsLastDeadline(t *testing.T) {
+	defer failIfHung(t)()
+	p, held := escaping(t, escapes["an orphan"], `trap "" TERM`, "echo ready; sleep 1000")
+	lease := new(supervise.Deadline)
+	lease.Set(time.Now().Add(time.Hour))
+	out := &watched{line: "ready\n", seen: func() { lease.Set(time.Now()) }}
+	o := supervise.Options{Grace: time.Millisecond, Deadline: lease}
+	checkError(t, Exec(t.Context(), p, nil, out, o), "program p: signal: killed", false)
+	held.check(t)
+	lease.Set(time.Now().Add(-time.Second))
+	checkError(t, Exec(t.Context(), sh("exit 0"), nil, io.Discard, o), "program p: its deadline passed before it could start", false)
+}

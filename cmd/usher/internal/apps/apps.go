@@ -98,7 +98,7 @@ func list(c *command.Call) error {
 			}
 			d := a.Deployments[0]
 			rows = append(rows, []string{
-				a.Name, strings.Join(versions, " "), fmt.Sprint(processes), fmt.Sprint(users), c.RelativeTime(d.At), d.By, a.URL,
+				a.Name, strings.Join(versions, " "), fmt.Sprint(processes), fmt.Sprint(users), c.RelativeTime(d.At), author(d), a.URL,
 				output.Audience(a.OpenTo),
 			})
 		}

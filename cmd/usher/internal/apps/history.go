@@ -11,6 +11,14 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 )
 
+// author returns who has made a deployment, with the name of their token.
+func author(d api.Deployment) string {
+	if d.ByName != "" {
+		return d.ByName + " (" + d.By + ")"
+	}
+	return d.By
+}
+
 func show(c *command.Call) error {
 	a, err := command.InvokeWith(c, c.API.App, c.Arg(0))
 	if err != nil {
@@ -19,7 +27,7 @@ func show(c *command.Call) error {
 	return c.PrintState(a, a.Meta, func(o *output.Printer) {
 		var rows [][]string
 		for _, d := range a.Deployments {
-			row := []string{"", output.Time(d.At), d.By, cmp.Or(d.Result, "unknown"), ""}
+			row := []string{"", output.Time(d.At), author(d), cmp.Or(d.Result, "unknown"), ""}
 			if d.Number != 0 {
 				row[0] = strconv.Itoa(d.Number)
 			}
@@ -78,7 +86,7 @@ func rollback(c *command.Call) error {
 	case done.Files == 0:
 		return command.Failed("deploy the earlier version from your own copy", "the last deployment of %s changed no file's content", a.Name)
 	default:
-		fmt.Fprintf(c.Stderr, "undid the deployment of %s by %s\n", output.Time(last.At), output.Printable(last.By))
+		fmt.Fprintf(c.Stderr, "undid the deployment of %s by %s\n", output.Time(last.At), output.Printable(author(last)))
 	}
 	if last.Number == 0 { // Another rollback would only return to the files that this one has replaced.
 		return start(c, a.Name, done.At, "deploy a working version from your own copy, because a rollback goes back only one step")

@@ -47,7 +47,8 @@ func (d DevDir) Check() error {
 		return err
 	}
 	if !info.IsDir() || !platform.OwnedByUs(info) || platform.AccessibleByOthers(info) {
-		return Permanent("remove it, or set TMPDIR to another directory in each terminal", "%s is not a private directory of this user", d)
+		return Permanent("remove it, or set TMPDIR (TMP on Windows) to another directory in each terminal",
+			"%s is not a private directory of this user", d)
 	}
 	return nil
 }

@@ -129,7 +129,7 @@ func (d *DevAgent) lockDirForJoin(ctx context.Context, join []string) ([]devPlac
 func (d *DevAgent) lockDir(ctx context.Context) ([]devPlace, error) {
 	for d.dirLock == nil {
 		if err := os.Mkdir(string(d.dir), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-			return nil, command.Failed("set TMPDIR to a writable directory in each terminal", "%w", err)
+			return nil, command.Failed("set TMPDIR (TMP on Windows) to a writable directory in each terminal", "%w", err)
 		}
 		err := d.dir.Check()
 		if err == nil {

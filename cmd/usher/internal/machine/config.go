@@ -234,6 +234,9 @@ func readLimited(path string) ([]byte, error) {
 // otherFile detects that usher validate was given a file meant for another command, and returns an error that names that command.
 // It returns nil if it does not recognize the file.
 func otherFile(path string) error {
+	if filepath.Base(path) == "usher-app.yaml" {
+		return command.Failed("usher app deploy checks such a file", "%s is not a node configuration: it contains an app's settings", path)
+	}
 	file, err := durable.ReadStart(path, command.MaxTaskFile)
 	if err != nil {
 		return nil

@@ -38,7 +38,8 @@ func taskFlags() []cli.Flag {
 			"five fields: minute, hour, day of month (L is the last), month, day of week (tue#2 is the second Tuesday of a month, "+
 				"fri#L its last Friday); six with seconds first; or @hourly, @daily, @weekly, @monthly, @yearly"),
 		command.RepeatedFlag("trigger", "TRIGGER", "another trigger, such as 'after nightly failed'; usher task add --help lists them"),
-		command.StringFlag("zone", "ZONE", "time zone of cron expressions, such as Europe/Berlin (default UTC)"),
+		command.StringFlag("zone", "ZONE",
+			"time zone of cron expressions and of the program, such as Europe/Berlin (default UTC; a dependent program inherits it)"),
 		command.StringFlag("start", "TIME", "do not run before this time, such as 2030-01-31T06:00:00Z (default: now)"),
 		command.RepeatedFlag("not-while", "WINDOW",
 			"blackout window: a period in which the task must not run, such as '0 22 * * sat for 6h'"),

@@ -243,6 +243,17 @@ func schedule(t api.TaskSpec) string {
 	return strings.Join(append(all, t.Triggers...), "; ")
 }
 
+// zoneText returns a task's time zone, unless its schedule shows that.
+func zoneText(t api.Task) string {
+	switch {
+	case t.InheritedZone != "":
+		return t.InheritedZone + " for its program, like the tasks that start it"
+	case t.Cron != "":
+		return ""
+	}
+	return t.Zone
+}
+
 // hasTimes reports whether a task has a time-based trigger.
 func hasTimes(t api.TaskSpec) bool {
 	return t.Every > 0 || t.Cron != "" || slices.ContainsFunc(t.Triggers, func(text string) bool {
@@ -294,6 +305,7 @@ func taskPrint(c *command.Call, t api.Task, due int) error {
 			"does", TaskWork(t.TaskSpec),
 			"writes", strings.Join(t.Writes, ", "),
 			"schedule", schedule(t.TaskSpec),
+			"zone", zoneText(t),
 			"not while", strings.Join(t.NotWhile, "; "),
 			"next", nextText(c.Program, t),
 			"reason", t.Reason,

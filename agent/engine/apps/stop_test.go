@@ -1,0 +1,161 @@
+package apps
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/base/testkit"
+	meter "github.com/ushercluster/usher/agent/engine/process"
+)
+
+// compute blocks the process of app a for d, and closes the page that has asked for it.
+func (w *testServer) compute(d time.Duration) {
+	c := w.socket("ada", "a")
+	testkit.OK(w, c.Write(w.Context(), websocket.MessageText, []byte(d.String())))
+	w.wait(time.Second)
+	c.CloseNow()
+}
+
+// burn makes process 1 use a whole core for d without blocking it.
+func (w *testServer) burn(d time.Duration) {
+	go func() {
+		for i := 1; i <= int(d.Seconds()) && cadence.Sleep(w.Context(), time.Second) == nil; i++ {
+			w.usage.Store(1, meter.Usage{Seconds: float64(i)})
+		}
+	}()
+	w.wait(3 * time.Second)
+}
+
+// abandon sends a request to app a, and leaves after a second.
+func (w *testServer) abandon(path string) {
+	ctx, cancel := context.WithTimeout(w.Context(), time.Second)
+	defer cancel()
+	req, _ := http.NewRequestWithContext(ctx, "POST", "http://10.0.0.1:80/a/"+path, nil)
+	req.Header.Set(headerSession, "ada")
+	if resp, err := w.client.Do(req); err == nil {
+		resp.Body.Close()
+	}
+	w.wait(time.Second)
+}
+
+func TestPlannedStopWaitsUntilAnAppWithDataIsAtRest(t *testing.T) {
+	works := map[string]func(w *testServer){
+		"a request":             func(w *testServer) { go w.get("ada", "/a/save?for=2m"); w.wait(time.Second) },
+		"an abandoned request":  func(w *testServer) { w.abandon("save?for=2m") },
+		"a computation":         func(w *testServer) { w.compute(2 * time.Minute) },
+		"a background computer": func(w *testServer) { w.burn(2 * time.Minute) },
+		"a launcher's report": func(w *testServer) {
+			marker := filepath.Join(w.o.StateDir, processesDir, "1", "tmp", workingFile)
+			testkit.OK(w, os.WriteFile(marker, nil, 0o600))
+			time.AfterFunc(2*time.Minute, func() { os.Remove(marker) })
+		},
+	}
+	stops := map[string]func(w *testServer){
+		"deployment": func(w *testServer) { w.deploy("a/main", "two") },
+		"reload":     func(w *testServer) { go w.api("POST", "reload", `{"document": "a", "timeout_seconds": 999}`) },
+		"drain": func(w *testServer) {
+			go func() {
+				for range 130 {
+					w.api("POST", "unload", `{"document": "a"}`)
+					time.Sleep(time.Second)
+				}
+			}()
+		},
+	}
+	for work, begin := range works {
+		for cause, stop := range stops {
+			t.Run(work+", "+cause, func(t *testing.T) {
+				withTestServer(t, func(w *testServer) {
+					w.startSingle("like R")
+					begin(w)
+					stop(w)
+					w.wait(100 * time.Second)
+					w.has(w.api("GET", "log?document=a", ""), "!stopped")
+					w.wait(35 * time.Second)
+					w.has(w.api("GET", "log?document=a", ""), "[1] usher: stopped", "!was cut", "!still working")
+				})
+			})
+		}
+	}
+}
+
+func TestPlannedStopDoesNotWaitForPagesOrStreams(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.startSingle("like R")
+		go w.get("ada", "/a/stream")
+		c := w.socket("ada", "a")
+		go func() {
+			for c.Write(w.Context(), websocket.MessageText, []byte("poll")) == nil {
+				c.Read(w.Context())
+				time.Sleep(100 * time.Millisecond)
+			}
+		}()
+		w.deploy("a/main", "two")
+		w.wait(chattyFor + 2*fakeStart)
+		w.has(w.page("ben", "/a/"), "two in process 2.")
+		w.has(w.api("GET", "documents", ""), "!still working")
+	})
+}
+
+func TestStopOfABusyProcessIsReported(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.startSingle("like R")
+		w.compute(time.Hour)
+		w.deploy("a/main", "two")
+		w.wait(busyGrace - exitGrace)
+		w.has(w.api("GET", "log?document=a", ""), "was cut", "still working")
+		w.has(w.api("GET", "documents", ""), "still working")
+	})
+}
+
+func TestProcessThatWorksIsNotUnused(t *testing.T) {
+	for name, test := range map[string]struct {
+		settings string
+		work     func(w *testServer)
+		lasts    time.Duration
+		warns    bool
+	}{
+		"blocked and kept": {"{keep: 1, idle_timeout: 24h}", func(w *testServer) { w.compute(time.Hour) }, 0, false},
+		"blocked":          {"idle_timeout: 1m", func(w *testServer) { w.compute(7 * time.Minute) }, 7 * time.Minute, false},
+		"in a child":       {"idle_timeout: 1m", func(w *testServer) { w.burn(70 * time.Minute) }, 70 * time.Minute, false},
+		"deadlocked":       {"idle_timeout: 1m", func(w *testServer) { w.compute(99 * time.Hour) }, time.Minute + overtime, true},
+		"outdated": {"idle_timeout: 1m", func(w *testServer) {
+			w.burn(2 * time.Hour)
+			w.deploy("a/main", "two")
+		}, time.Minute + overtime, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				w.deploy("a/main", "like R", "a/"+settingsFile, test.settings)
+				w.returning("ada", "/a/")
+				test.work(w)
+				w.wait(max(test.lasts, 7*time.Minute) - 30*time.Second)
+				w.has(w.api("GET", "log?document=a", ""), "![1] usher: stopped")
+				if w.wait(time.Minute); test.lasts > 0 {
+					w.has(w.api("GET", "log?document=a", ""), "[1] usher: stopped")
+					w.has(w.api("GET", "documents", ""), map[bool]string{false: "!"}[test.warns]+"still working")
+				}
+			})
+		})
+	}
+}
+
+func TestScheduledReloadWaitsForThePagesOfAnAppWithData(t *testing.T) {
+	for closedAfter, begins := range map[time.Duration]time.Duration{10 * time.Minute: 10*time.Minute + socketGrace, time.Hour: 53 * time.Minute} {
+		withTestServer(t, func(w *testServer) {
+			w.startSingle("one")
+			c, began := w.socket("ada", "a"), time.Now()
+			defer time.AfterFunc(closedAfter, func() { c.CloseNow() }).Stop()
+			w.has(w.api("POST", "reload", `{"document": "a", "task": "load", "timeout_seconds": 3600}`), "restarted")
+			w.equal(fmt.Sprint("duration of the reload if the page is closed after ", closedAfter), time.Since(began).Truncate(socketGrace), begins)
+		})
+	}
+}

@@ -224,7 +224,6 @@ func TestLostPermissionsApplyAtOnceOnEveryNode(t *testing.T) {
 		"signed out at a door":       do(&fsm.EndPass{Node: n1, User: "ada@corp.example", Pass: 77}),
 		"signed out by the provider": do(&fsm.LogOut{Node: n1, Of: pass.SubjectMark("u1")}),
 		"another provider":           set("sign_in.provider", "other"),
-		"the same provider again":    set("sign_in.provider", "corp"),
 		"the provider admits others": do(&fsm.PutProvider{Provider: fsm.Provider{
 			Name: "corp", Issuer: "https://id.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"group:hr"},
 		}}),

@@ -206,7 +206,7 @@ func TestHarmlessEventsEndNoConnection(t *testing.T) {
 			},
 			"the disks stall": func() {
 				for _, n := range s.nodes {
-					n.DiskStall.Store(int64(8 * time.Second))
+					n.DiskStall.Store(int64(15 * time.Second))
 				}
 				_, _ = s.admin.SetSetting(ctx, "log.level", "info") // It may time out.
 				time.Sleep(20 * time.Second)

@@ -38,6 +38,8 @@ type fakeEngine struct {
 	failProbes  atomic.Int64 // how many of the next probes get status 500
 	lastFailure atomic.Int64 // when a probe last failed, in Unix nanoseconds
 
+	dropsTests atomic.Bool // the agent's own request for the circuit breaker gets no response
+
 	failWith atomic.Int64 // if nonzero, the status code of every echo response
 
 	reloads    atomic.Int64                     // the number of completed reloads
@@ -117,6 +119,11 @@ func (e *fakeEngine) handler() http.Handler {
 	mux.HandleFunc("/ws", e.websocket)
 	mux.HandleFunc("/health", e.health)
 	mux.HandleFunc("/.well-known/", http.NotFound)
+	mux.HandleFunc("/.well-known/usher/alive", func(http.ResponseWriter, *http.Request) {
+		if e.dropsTests.Load() {
+			panic(http.ErrAbortHandler)
+		}
+	})
 	mux.HandleFunc("POST /.well-known/usher/reload", e.reload)
 	return mux
 }

@@ -552,10 +552,9 @@ func clusterCases() []settingCase {
 				c.engines[n.Name].down()
 				defer c.Settle()
 				defer c.engines[n.Name].up()
-				u.Get("/") // the door notices that the engine is down
-				time.Sleep(2 * time.Second)
+				began := time.Now()
 				s := u.Get("/")
-				return s.status == http.StatusOK && s.Node != n.Name
+				return s.status == http.StatusOK && s.Node != n.Name && time.Since(began) < 2*time.Second
 			}},
 		{key: "engine.health_failures", value: "1", requires: map[string]string{"engine.health_interval": "200ms"},
 			inEffect: func(c *clusterWithEngines, n *Node) bool {
@@ -672,10 +671,13 @@ func (c *clusterWithEngines) failFour(n *Node) browser {
 	time.Sleep(200 * time.Millisecond)
 	u := c.NewBrowser(n)
 	u.Get("/")
+	c.engines[n.Name].dropsTests.Store(true)
+	defer c.engines[n.Name].dropsTests.Store(false)
 	for range 2 {
 		u.Post("/vanish", "")
 		c.own[n.Name].Post("/vanish", "")
 	}
+	time.Sleep(10 * time.Millisecond) // for the agent's own request
 	return u
 }
 

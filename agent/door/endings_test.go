@@ -133,7 +133,7 @@ func TestEveryEndedConnectionIsRecordedWithItsReason(t *testing.T) {
 	}
 }
 
-// openOne opens the WebSocket /ws or the event stream /events of the document Sales, and returns a function that tells whether it has ended.
+// openOne opens the WebSocket /ws or the event stream /events of the document Sales.
 func (s *testCluster) openOne(b *browser, at, owner *node, path string) (ended func() bool) {
 	over := make(chan error, 1)
 	ended = func() bool { return len(over) > 0 }

@@ -30,7 +30,7 @@ func (h *handlers) providerRoutes() []rest.Route {
 		rest.ReadRoute(one, fsm.RoleViewer, "Show an identity provider", showProvider, rest.WithTables(tables)),
 		rest.ReadRoute(one+"/metadata", fsm.RoleViewer, "Show the cluster's metadata for a SAML provider", h.showProviderMetadata),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutProvider,
-			"Create or update an identity provider; users must sign in again if it now admits different users", h.putProvider,
+			"Create or update an identity provider; users must sign in again if it now admits fewer or other users", h.putProvider,
 			rest.WithCondition),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveProvider, "Remove an identity provider that is not in use", removeProvider,
 			rest.WithCondition),

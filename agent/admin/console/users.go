@@ -205,8 +205,8 @@ func providerDialog(v *request) (*dialog, error) {
 		return v.ldapDialog(p), nil
 	}
 	q.Title, q.Command = v.T("Edit the provider %s", name), command("usher", "provider", "set", name, "--allow", "WHO")
-	q.Text = []string{v.T("If you change anything other than the secret or the scopes, all users must sign in again, usually without " +
-		"entering a password."), v.callback(p.Callback)}
+	q.Text = []string{v.T("Unless you only admit more users, or change the secret or the scopes, all users must sign in again, " +
+		"usually without entering a password."), v.callback(p.Callback)}
 	for i, value := range []string{
 		"", p.Issuer, p.ClientID, "", strings.Join(p.Allow, "\n"), strings.Join(p.Scopes, ", "), p.NameClaim, p.GroupsClaim,
 	} {

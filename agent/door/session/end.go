@@ -62,7 +62,9 @@ func (l *sessionLimits) of(documents []string) sessionLimit {
 	longest := l.forDocument(documents[0])
 	for _, d := range documents[1:] {
 		other := l.forDocument(d)
-		longest = sessionLimit{longer(longest.idle, other.idle), longer(longest.life, other.life), longer(longest.socketLife, other.socketLife)}
+		longest = sessionLimit{
+			longer(longest.idle, other.idle), longer(longest.life, other.life), longer(longest.socketLife, other.socketLife),
+		}
 	}
 	return longest
 }

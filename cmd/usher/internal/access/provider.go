@@ -45,8 +45,8 @@ func providerCommand(p *command.Program) *cli.Command {
 			},
 			{
 				Name: "set", Usage: "change a provider; omitted flags keep their values", ArgsUsage: "NAME",
-				Description: "Users must sign in again if the change affects who may sign in or what their user names are. --allow " +
-					"and --scope replace the current lists.",
+				Description: "Users must sign in again if the change removes an entry of --allow, or affects their user names. " +
+					"--allow and --scope replace the current lists.",
 				Flags: providerFlags(), Action: p.Action(command.Exactly(1), providerSet),
 			},
 			providerUseCommand(p),

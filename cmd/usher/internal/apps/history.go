@@ -60,6 +60,7 @@ func rollback(c *command.Call) error {
 		return command.Failed("omit --data", "no data was recorded for deployment %d of %s; that happens when another one replaces it", spec.To, a.Name)
 	case spec.Data:
 		noteEarlierData(c, a.Deployments, i)
+		announceStop(c, a)
 		err = c.Confirm("stop %s, and replace its data with that of %s", a.Name, output.Time(a.Deployments[i].Data))
 	}
 	if err != nil {

@@ -22,6 +22,7 @@ func remove(c *command.Call) error {
 	case spec.KeepData:
 		question = "remove app %s, with its secrets"
 	}
+	announceStop(c, a)
 	if err := c.Confirm(question, name); err != nil {
 		return err
 	}
@@ -62,4 +63,11 @@ func removeSettings(c *command.Call, name string, a api.App) error {
 		}
 	}
 	return err
+}
+
+// announceStop says how many open pages end if the app stops.
+func announceStop(c *command.Call, a api.App) {
+	if a.Document != "" {
+		c.AnnounceEnding(api.SessionFilter{Document: a.Document}, true) // A session's pages may also belong to other apps.
+	}
 }

@@ -143,7 +143,7 @@ func (w *fakeAgent) describe(p *Projection, withSignOuts bool) []string {
 	d := &dumper{probes: w.probes, seen: map[visited]string{}, skip: map[string]bool{
 		// These fields are the inputs of the configuration, and the caches' own bookkeeping.
 		"Projection.Node": true, "Projection.gossip": true, "Projection.vault": true, "Projection.inputs": true,
-		"Projection.opened": true, "Ring.vault": true, "Guard.nw": true,
+		"Projection.opened": true, "Ring.vault": true, "Guard.nw": true, "Guard.known": true,
 		// This field is a rate limit, which the dumper's probe calls trigger.
 		"KeyStore.lastMissing": true,
 		// Lists are built on demand; they are requested below.

@@ -32,12 +32,13 @@ func (l *Libraries) Held(ctx context.Context, library, revision uint64, nodes []
 	ctx, cancel := context.WithTimeout(ctx, heldTimeout)
 	defer cancel()
 	byNode := make([][]HeldFile, len(nodes))
+	target := fmt.Sprintf("/held/%d/%d", library, revision)
 	var asking sync.WaitGroup
 	for i, node := range nodes {
 		asking.Go(func() {
 			if r, err := l.replicaOf(library); err == nil && node == l.cfg.Node.Self {
 				byNode[i] = r.heldAt(ctx, revision)
-			} else if err := l.client.query(ctx, node, http.MethodGet, fmt.Sprintf("/held/%d/%d", library, revision), nil, &byNode[i]); err != nil {
+			} else if err := l.client.query(ctx, node, http.MethodGet, target, nil, &byNode[i]); err != nil {
 				l.cfg.Node.Log.Debug().Err(err).Str("node", string(node)).Msg("cannot query a node for the files that it holds back")
 			}
 			for j := range byNode[i] {

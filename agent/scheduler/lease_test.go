@@ -116,7 +116,7 @@ func TestOutageAtTheStartOfARunDoesNotRepeatIt(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 			for _, o := range c.occurrences("mail") {
 				if o.State != fsm.OccurrenceSucceeded || o.Attempt != 1 {
-					t.Errorf("seed %d: the run due %s is %s at attempt %d, want a success at the first", seed, o.Due.Time(), o.State, o.Attempt)
+					t.Errorf("seed %d: a run is %s at attempt %d, want a success at the first", seed, o.State, o.Attempt)
 				}
 			}
 			c.check()

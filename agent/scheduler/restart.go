@@ -11,8 +11,8 @@ import (
 // A planned restart may wait half an hour for one open page. Meanwhile, the node keeps running the tasks that no other node can run. It
 // exits when it has no run, and gets no more once its deadline has passed and its earlier runs have ended.
 
-// keepsOwnTasks reports whether a node may get runs during a planned restart, which may be nil. The agent must choose the moment of its exit
-// itself, because an operator may reboot a node that looks drained.
+// keepsOwnTasks reports whether a node may get runs during a planned restart, which may be nil. The agent must choose the moment of its
+// exit itself, because an operator may reboot a node that looks drained.
 func keepsOwnTasks(r *fsm.Restart) bool { return r != nil && r.Exit && r.Then == peer.StateActive }
 
 // stillWaits reports whether a node's planned restart may be waiting for something other than runs that began after it was planned.

@@ -84,7 +84,8 @@ func (r *Restarter) Run(ctx context.Context) error {
 				return nil
 			}
 			r.leaving.Store(false)
-			if now := r.View().Restart(r.Self); isIdle && now != nil && now.Created == planned.Created { // Otherwise it was only planned again.
+			now := r.View().Restart(r.Self)
+			if isIdle && now != nil && now.Created == planned.Created { // Otherwise it was only planned again.
 				checkAfter = r.Now().Add(checkEvery)
 			}
 		}

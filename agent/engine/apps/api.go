@@ -249,7 +249,8 @@ func (s *Server) awaitLull(ctx context.Context, req engine.ReloadRequest) bool {
 	began, noted := time.Now(), false
 	return s.await(ctx, func() bool {
 		a := s.document(req.Document)
-		if a == nil || len(a.versions) == 0 || !slices.ContainsFunc(a.processes, func(p *process) bool { return p.ready && p.version.single }) {
+		isSingle := func(p *process) bool { return p.ready && p.version.single }
+		if a == nil || len(a.versions) == 0 || !slices.ContainsFunc(a.processes, isSingle) {
 			return true
 		}
 		limit := req.Timeout() - min(busyGrace+time.Duration(a.newest().StartTimeout), req.Timeout()/2)
@@ -258,7 +259,7 @@ func (s *Server) awaitLull(ctx context.Context, req engine.ReloadRequest) bool {
 		}
 		if !noted {
 			noted = true
-			a.log.add(fmt.Sprintf("usher: a reload by task %s waits for up to %s until the app is not in use", oneLine(req.Task, maxLine), limit))
+			a.log.add(fmt.Sprintf("usher: a reload by task %q waits for up to %s until the app is not in use", req.Task, limit))
 		}
 		return false
 	})

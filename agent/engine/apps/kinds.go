@@ -41,6 +41,8 @@ var (
 	launchUvicorn string
 	//go:embed launch_guard.py
 	launchGuard string
+	//go:embed launch_work.py
+	launchWork string
 )
 
 func standardKinds() map[string]kind {
@@ -53,7 +55,7 @@ func standardKinds() map[string]kind {
 	// The launcher is passed as an expression, because apps mistake Rscript's script for their own file.
 	shinyInR := words{"Rscript", "-e", "eval(parse('../launch_shiny.R'))", "{file}", "{port}"}
 	inPython := func(framework string, mains ...string) kind {
-		command := words{python, "-c", launchGuard + launchUvicorn + launchPython, framework, "{file}", "{port}", "{prefix}"}
+		command := words{python, "-c", launchGuard + launchUvicorn + launchWork + launchPython, framework, "{file}", "{port}", "{prefix}"}
 		return kind{mains: mains, StopSignal: interrupt, Command: command}
 	}
 	return map[string]kind{
@@ -61,7 +63,7 @@ func standardKinds() map[string]kind {
 		"shiny-python": {Imports: "shiny", StopSignal: interrupt, Command: words{python, "-c", launchGuard + launchUvicorn + launchShiny, "run",
 			"--host=127.0.0.1", "--port={port}", "--log-level=warning", "--no-dev-mode", "{file}"}},
 		"streamlit": {File: []string{"streamlit_app.py"}, Imports: "streamlit",
-			Command: words{python, "-c", launchGuard + launchStreamlit, "run", "{file}",
+			Command: words{python, "-c", launchGuard + launchWork + launchStreamlit, "run", "{file}",
 				"--server.address=127.0.0.1", "--server.port={port}", "--server.baseUrlPath=", "--server.headless=true",
 				"--server.fileWatcherType=none", "--browser.gatherUsageStats=false"}},
 

@@ -9,8 +9,6 @@ import runpy
 import secrets
 import sys
 import tempfile
-import threading
-import time
 import urllib.parse
 from typing import Any, Callable
 
@@ -38,22 +36,6 @@ def run_script(of: type, method: str, **forced: Any) -> None:
 
     setattr(of, method, start)
     start(find(runpy.run_path(str(script), run_name="__main__"), of))
-
-
-def report_work(is_working: Callable[[], bool]) -> None:
-    """Keeps a file in existence while the framework runs a user's code outside any request, so that a planned stop waits for that."""
-    marker: pathlib.Path = pathlib.Path(tempfile.gettempdir(), "usher-working")
-
-    def watch() -> None:
-        while True:
-            time.sleep(0.1)
-            with contextlib.suppress(Exception):  # The framework may not have started yet.
-                if is_working():
-                    marker.touch()
-                else:
-                    marker.unlink()
-
-    threading.Thread(target=watch, daemon=True).start()
 
 
 def report_work_in_gradio() -> None:

@@ -6,6 +6,7 @@ import os
 import pathlib
 import runpy
 import sys
+import threading
 
 script: pathlib.Path = pathlib.Path(sys.argv[2]).resolve()
 sys.path.insert(0, str(script.parent))
@@ -54,5 +55,7 @@ if own:  # Add the app's secrets to st.secrets. A secrets.toml would put them on
             os.environ.update(own)  # Streamlit copies the values of secrets.toml into the environment.
 
     Secrets._parse = with_own
+# Streamlit does not wait for these threads when it exits.
+report_work(lambda: any(thread.name == "ScriptRunner.scriptThread" for thread in threading.enumerate()))
 require_engine()
 runpy.run_module("streamlit", run_name="__main__", alter_sys=True)

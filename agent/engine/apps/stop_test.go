@@ -149,13 +149,14 @@ func TestProcessThatWorksIsNotUnused(t *testing.T) {
 }
 
 func TestScheduledReloadWaitsForThePagesOfAnAppWithData(t *testing.T) {
-	for closedAfter, begins := range map[time.Duration]time.Duration{10 * time.Minute: 10*time.Minute + socketGrace, time.Hour: 53 * time.Minute} {
+	waits := map[time.Duration]time.Duration{10 * time.Minute: 10*time.Minute + socketGrace, time.Hour: 53 * time.Minute}
+	for closedAfter, begins := range waits {
 		withTestServer(t, func(w *testServer) {
 			w.startSingle("one")
 			c, began := w.socket("ada", "a"), time.Now()
 			defer time.AfterFunc(closedAfter, func() { c.CloseNow() }).Stop()
 			w.has(w.api("POST", "reload", `{"document": "a", "task": "load", "timeout_seconds": 3600}`), "restarted")
-			w.equal(fmt.Sprint("duration of the reload if the page is closed after ", closedAfter), time.Since(began).Truncate(socketGrace), begins)
+			w.equal(fmt.Sprint("wait for a page that closes after ", closedAfter), time.Since(began).Truncate(socketGrace), begins)
 		})
 	}
 }

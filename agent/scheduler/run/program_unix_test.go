@@ -208,7 +208,8 @@ func TestOutputPipedThroughChildProcessIsKept(t *testing.T) {
 		exec >"$1/f" 2>&1; echo "ERROR: login refused"; exit 1`
 	var out bytes.Buffer
 	defer failIfHung(t)()
-	checkError(t, Exec(t.Context(), sh(script, t.TempDir()), nil, &out, supervise.Options{Grace: time.Hour}), "program p: exit status 1", false)
+	patient := supervise.Options{Grace: time.Hour}
+	checkError(t, Exec(t.Context(), sh(script, t.TempDir()), nil, &out, patient), "program p: exit status 1", false)
 	if want := "stamp ERROR: login refused\n"; out.String() != want {
 		t.Errorf("printed %q, want %q", &out, want)
 	}
@@ -216,7 +217,8 @@ func TestOutputPipedThroughChildProcessIsKept(t *testing.T) {
 
 func TestChildThatKeepsPrintingDoesNotBlockRun(t *testing.T) {
 	defer failIfHung(t)()
-	checkError(t, Exec(t.Context(), sh(`while :; do echo more; sleep 0.01; done &`), nil, io.Discard, supervise.Options{Grace: 50 * time.Millisecond}), "", false)
+	brief := supervise.Options{Grace: 50 * time.Millisecond}
+	checkError(t, Exec(t.Context(), sh(`while :; do echo more; sleep 0.01; done &`), nil, io.Discard, brief), "", false)
 }
 
 func TestProgramGetsTheTimeZoneOfItsTask(t *testing.T) {

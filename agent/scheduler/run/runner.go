@@ -312,8 +312,8 @@ func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) sc
 		names, o.LeftOpen = append(names, p.Name), append(o.LeftOpen, p.Files...)
 	}
 	slices.Sort(names)
-	_, _ = fmt.Fprintf(out, "\nusher: the program exited before its background processes, which were killed: %.500s; end a script with wait\n",
-		strings.Join(slices.Compact(names), ", ")) // Tail.Close reports a write error.
+	const note = "\nusher: the program exited before its background processes, which were killed: %.500s; end a script with wait\n"
+	_, _ = fmt.Fprintf(out, note, strings.Join(slices.Compact(names), ", ")) // Tail.Close reports a write error.
 	return o
 }
 

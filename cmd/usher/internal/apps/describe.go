@@ -56,7 +56,8 @@ func confirmReplacement(c *command.Call, all []api.App, name string) error {
 	if err != nil || last.By == me.Kind+":"+me.ID {
 		return err
 	}
-	text := fmt.Sprintf("%s was last deployed by %s, at %s", name, cmp.Or(output.Printable(author(last)), "someone else"), output.Time(last.At))
+	by := cmp.Or(output.Printable(author(last)), "someone else")
+	text := fmt.Sprintf("%s was last deployed by %s, at %s", name, by, output.Time(last.At))
 	if c.Terminal.In && !c.CLI.Bool("yes") {
 		return c.Confirm("%s; --name chooses another name. Replace it", text)
 	}

@@ -267,7 +267,8 @@ func printReplicas(o *output.Printer, p *command.Program, l api.Library, held ..
 		if len(l.Tags) > 0 {
 			tagged = " and one of the tags " + strings.Join(l.Tags, ", ")
 		}
-		o.Line("no node replicates library %s: a node needs an engine%s, or a folder for it under library.folders in its configuration", l.Name, tagged)
+		o.Line("no node replicates library %s: a node needs an engine%s, or a folder for it under library.folders in its configuration",
+			l.Name, tagged)
 		return
 	}
 	var rows [][]string

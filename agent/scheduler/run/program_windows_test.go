@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/supervise"
 )
 
 // runBatch writes a batch file below a directory with spaces and parentheses, and runs the command, in which %s is its path.

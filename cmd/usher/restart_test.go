@@ -81,6 +81,9 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 			r.nodes["b"].Boot = 1
 		}, 0, "3 nodes restarted", "bac"},
 		{"b --yes", func(*restartingAPI) {}, 0, "1 node restarted", "b"},
+		{"b", func(r *restartingAPI) {
+			r.on("GET /v1/sessions", api.List[api.Session]{Items: []api.Session{{Engine: "a/lab", WebSockets: 1}, {Engine: "b/lab", WebSockets: 2}}})
+		}, 2, "this may end 2 open pages", ""},
 		{"--all", func(*restartingAPI) {}, 2, "restart a, then b, then c, and raise the feature level", ""},
 		{"b", func(r *restartingAPI) {
 			wiki, lab := api.Engine{Application: "wiki", Health: peer.Healthy}, api.Engine{Application: "lab", Health: peer.Healthy}

@@ -95,6 +95,7 @@ func nodeRestart(c *command.Call, services Services) error {
 	if err != nil {
 		return err
 	}
+	announceRestarts(c, targets)
 	if err := c.Confirm("%s", restartQuestion(targets, nodes.Items, rises)); err != nil {
 		return err
 	}
@@ -110,6 +111,16 @@ func nodeRestart(c *command.Call, services Services) error {
 		done = append(done, r)
 	}
 	return printRestarts(c, done)
+}
+
+// announceRestarts warns of the open pages that the restarts end unless their users leave in time.
+func announceRestarts(c *command.Call, targets []api.Node) {
+	open, _ := command.ListAll(c, command.WithFilter(c.API.Sessions, api.SessionFilter{})) // An error only costs the warning.
+	c.AnnounceEndingOf(slices.DeleteFunc(open.Items, func(s api.Session) bool {
+		restarts := slices.ContainsFunc(targets, func(n api.Node) bool { return n.ID == s.Engine.Node() })
+		resumes := c.CLI.Bool("keep-apps") && s.Engine.Name() == fsm.AppsEngine
+		return !restarts || resumes
+	}), true)
 }
 
 // howToContinue says how to restart the remaining nodes. Without a new binary, --all would begin with the first again.

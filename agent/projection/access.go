@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -40,7 +41,7 @@ func AccessTo(v fsm.View, a *fsm.Application) (*Access, error) {
 		set.SignIn = signInOf(v, a)
 	}
 	if v.Access(a) == fsm.AccessGranted {
-		set.Grants = grant.New(v.Grants(), name, grant.NamesIn(v))
+		set.Grants = grant.New(v.Grants(), name, GrantNames(v))
 	}
 	bySetting := closed || usesForwardAuth(v) || len(set.AllowNetworks) > 0
 	return &Access{
@@ -81,7 +82,7 @@ func (a *Access) Audience(document, path string) *api.Audience {
 	if a.Unused {
 		return out
 	}
-	if names := grant.NamesIn(a.v); a.set.Grants != nil && document+path == "" {
+	if names := GrantNames(a.v); a.set.Grants != nil && document+path == "" {
 		out.Varies = a.set.Grants.Varies("*", "")
 	} else if a.set.Grants != nil {
 		out.Varies = a.set.Grants.Varies(grant.Key(names, document), grant.Key(names, path))
@@ -130,3 +131,6 @@ func Unreached(v fsm.View, key string) (names []string) {
 	}
 	return names
 }
+
+// GrantNames returns how the doors normalize the names in an application's grants. v must be the application's view.
+func GrantNames(v fsm.View) grant.Names { return grant.NamesIn(v, document.NamesIn(v).Key) }

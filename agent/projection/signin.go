@@ -292,7 +292,7 @@ func (p *Projection) grantsOf(v fsm.View, a *fsm.Application) *grant.Set {
 		name = a.Name
 	}
 	if in.application[name] == nil {
-		in.application[name] = grant.New(in.rows, name, grant.NamesIn(v))
+		in.application[name] = grant.New(in.rows, name, GrantNames(v))
 	}
 	return in.application[name]
 }

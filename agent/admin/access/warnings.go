@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/glob"
+	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -66,7 +67,7 @@ func unmatchedPattern(v fsm.View, g *fsm.Grant, withFiles fsm.View) []string {
 	if g.Document == "" || g.Document == "*" || v.ApplicationKind() != fsm.ServesApps {
 		return nil
 	}
-	names, apps := grant.NamesIn(v), files.AppNames(withFiles)
+	names, apps := projection.GrantNames(v), files.AppNames(withFiles)
 	pattern := strings.Trim(grant.Key(names, g.Document), "/")
 	if slices.ContainsFunc(apps, func(app string) bool { return glob.Matches(pattern, grant.Key(names, app)) }) {
 		return nil
@@ -82,7 +83,7 @@ func unmatchedNames(v fsm.View, g *fsm.Grant) (out []string) {
 	if !onlyLocal {
 		return nil
 	}
-	names := grant.NamesIn(v)
+	names := projection.GrantNames(v)
 	var users, groups []string
 	for _, u := range v.Users() {
 		users, groups = append(users, names.User(u.Name)), append(groups, u.Groups...)

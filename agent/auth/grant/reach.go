@@ -6,25 +6,18 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/user"
 	"github.com/ushercluster/usher/agent/base/excerpt"
-	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // This file finds grants that open more than they name.
 
-// NamesIn returns how an application normalizes names. v must be the application's view.
-func NamesIn(v fsm.View) Names {
-	ignoreCase := fsm.UserIgnoreCase.In(v)
-	return Names{Document: document.NamesIn(v).Key, User: func(name string) string { return user.Canonical(name, ignoreCase) }}
-}
-
 // set returns the grants that describe whom the policy admits, even if it requires none.
 func (p policy) set() *Set {
 	switch {
 	case p.granted():
-		return New(p.grants, p.name, NamesIn(p.View))
+		// Patterns are compared as written. If two spellings mean the same documents, that only reports too much.
+		return New(p.grants, p.name, NamesIn(p.View, func(pattern string) string { return pattern }))
 	case p.needsUser():
 		return Open(fsm.ToSignedIn)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/ushercluster/usher/agent/auth/user"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -16,6 +17,12 @@ import (
 type Names struct {
 	Document func(string) string // for documents and paths
 	User     func(string) string
+}
+
+// NamesIn returns the Names of the application whose view v is, given its function for documents.
+func NamesIn(v fsm.View, document func(string) string) Names {
+	ignoreCase := fsm.UserIgnoreCase.In(v)
+	return Names{Document: document, User: func(name string) string { return user.Canonical(name, ignoreCase) }}
 }
 
 // Set holds the grants of one application. It is immutable.

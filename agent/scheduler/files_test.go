@@ -191,6 +191,16 @@ func TestRunPublishesItsFilesOnlyOnSuccess(t *testing.T) {
 	}
 }
 
+func TestSuccessfulProgramIsNotRepeatedIfItsPublicationIsInterrupted(t *testing.T) {
+	for action, want := range map[fsm.Action]bool{fsm.ActionExec: true, fsm.ActionReload: false} {
+		j := &job{Scheduler: &Scheduler{}}
+		j.Action = action
+		if got := j.unpublished(Outcome{}, errStopped).Permanent; got != want {
+			t.Errorf("after a successful %s, the failure is permanent: %v, want %v", action, got, want)
+		}
+	}
+}
+
 // withDocs creates the library "docs" with a replica on each node, and publishes a file in it.
 func (c *cluster) withDocs(path string) (library uint64, disks []uint64) {
 	c.t.Helper()

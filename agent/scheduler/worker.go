@@ -357,7 +357,10 @@ func (j *job) publish(ctx context.Context, files FileChanges, out Outcome, endLe
 // otherwise show only a success.
 func (j *job) unpublished(o Outcome, err error) Outcome {
 	var fault interface{ Permanent() bool }
-	o.Err, o.Permanent, o.Output = err, errors.As(err, &fault) && fault.Permanent(), j.withNote(err.Error(), o.Output)
+	// A retry would repeat a successful program's other effects, even if only the agent's stop has interrupted the publication.
+	isSuccess := o.Err == nil && j.Action == fsm.ActionExec
+	o.Permanent = isSuccess || errors.As(err, &fault) && fault.Permanent()
+	o.Err, o.Output = err, j.withNote(err.Error(), o.Output)
 	return o
 }
 

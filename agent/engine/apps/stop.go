@@ -18,9 +18,9 @@ import (
 //	app.end -> at rest? (at most busyGrace - exitGrace) -> signal -> exitGrace, or the rest of busyGrace -> kill
 
 const (
-	restFor    = 250 * time.Millisecond // how long a process must be at rest, because a click reaches its handler only after a moment
-	chattyFor  = 5 * time.Second        // after this time, messages from open pages no longer prolong the wait
-	heavyShare = 0.5                    // the CPU seconds between two measurements that show work in the background
+	restFor   = 250 * time.Millisecond // how long a process must be at rest, because a click reaches its handler only after a moment
+	chattyFor = 5 * time.Second        // after this time, messages from open pages no longer prolong the wait
+	quietFor  = 2 * time.Second        // how long it must not have computed, because work in the background pauses for the disk or the network
 
 	// workingFile exists in a process's temporary directory while its launcher knows of work that no request shows.
 	workingFile = "usher-working"
@@ -82,7 +82,7 @@ func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
 // isAtRest reports whether a process shows no sign of work. It waits for the response to a probe.
 func (s *Server) isAtRest(ctx context.Context, p *process) bool {
 	var works bool
-	s.locked(func() { works = p.unanswered > 0 || p.share >= heavyShare && s.ctx.Err() == nil }) // A closed server measures no more.
+	s.locked(func() { works = p.unanswered > 0 || time.Since(p.computed) < quietFor })
 	if _, err := os.Lstat(filepath.Join(p.dir, "tmp", workingFile)); works || err == nil {
 		return false
 	}

@@ -24,11 +24,11 @@ func (w *testServer) compute(d time.Duration) {
 	c.CloseNow()
 }
 
-// burn makes process 1 use a whole core for d without blocking it.
+// burn makes process 1 use a third of a core for d without blocking it.
 func (w *testServer) burn(d time.Duration) {
 	go func() {
 		for i := 1; i <= int(d.Seconds()) && cadence.Sleep(w.Context(), time.Second) == nil; i++ {
-			w.usage.Store(1, meter.Usage{Seconds: float64(i)})
+			w.usage.Store(1, meter.Usage{Seconds: float64(i) / 3})
 		}
 	}()
 	w.wait(3 * time.Second)

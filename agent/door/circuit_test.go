@@ -190,8 +190,9 @@ func TestEngineThatDropsConnectionsKeepsSessionsButGetsNoNewOnes(t *testing.T) {
 				t.Fatalf("request %d: %d %s, %v, want 502 connection_lost", i, a.status, a.code, err)
 			}
 		}
-		if got := owner.engine.requests() - seen; got != 7 {
-			t.Errorf("the engine got %d requests, want 7", got)
+		synctest.Wait()
+		if got := owner.engine.requests() - seen; got != 9 {
+			t.Errorf("the engine got %d requests, want the users' 7 and the agent's 2", got)
 		}
 		if st := owner.circuit(); st.State != circuit.Open || st.Holds {
 			t.Fatalf("the circuit = %+v, want it open without blocking existing sessions", st)
@@ -236,6 +237,7 @@ func TestPathThatCrashesDoesNotKeepARecoveredEngineOutOfService(t *testing.T) {
 			_, _ = bs[i%2].do(nd, http.MethodPost, work(i), "x")
 			bs[i%2].closeConnections()
 		}
+		synctest.Wait() // for the agent's own requests
 		nd.engine.on(failOn("/work", drop))
 		time.Sleep(nd.circuit().Wait)
 		b := s.browser()
@@ -244,6 +246,26 @@ func TestPathThatCrashesDoesNotKeepARecoveredEngineOutOfService(t *testing.T) {
 		synctest.Wait()
 		if st := nd.circuit(); st.State != circuit.Closed || st.Opens != 2 {
 			t.Errorf("the circuit after a probe for that path = %+v, want it reopened once and then closed", st)
+		}
+	})
+}
+
+func TestEngineThatCrashesOnUnknownPathsStaysInService(t *testing.T) {
+	bubble(t, 1, func(s *testCluster) {
+		nd := s.nodes[0]
+		bs := s.severalAt(nd, nd, 2)
+		nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/" {
+				drop(w, r)
+			}
+		})
+		for i := range 12 {
+			_, _ = bs[i%2].do(nd, http.MethodPost, work(i), "x")
+			bs[i%2].closeConnections()
+			synctest.Wait()
+		}
+		if st := nd.circuit(); st.Opens > 0 {
+			t.Errorf("the circuit = %+v, want it never to have opened", st)
 		}
 	})
 }

@@ -297,6 +297,30 @@ func TestEngineThatStopsListeningKeepsItsOpenConnections(t *testing.T) {
 	}
 }
 
+func TestConnectionsOnAFormerEngineAreListedAndEndWithIt(t *testing.T) {
+	bubble(t, 2, func(s *testCluster) {
+		b, owner := s.bound()
+		defer b.closeConnections()
+		over, leave := s.keepOpen(b, s.nodes[0], owner, 0)
+		defer leave()
+		next := s.others(owner)[0]
+		s.operator(next, peer.StateDraining)
+		s.addEngine(owner, next)
+		_ = owner.engine.listen.Close()
+		owner.engine.setHealth(peer.Dead)
+		time.Sleep(time.Minute)
+		b.ok(s.nodes[0], "/")
+		if all := owner.door.Sessions(nil); len(all) != 1 || all[0].WebSockets != 1 {
+			t.Errorf("after the move, the sessions are %+v, want one with its WebSocket", all)
+		}
+		owner.door.SetEngines([]session.Engine{secondEngine{next.engine}})
+		time.Sleep(time.Minute)
+		if over() != [2]bool{true, true} {
+			t.Errorf("after the engine was removed, the WebSocket and the event stream have ended: %v, want both", over())
+		}
+	})
+}
+
 // secondEngine is a node's engine named second.
 type secondEngine struct{ *fakeEngine }
 

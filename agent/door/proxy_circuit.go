@@ -23,24 +23,30 @@ func (r *request) source() circuit.Source {
 }
 
 // testEngine sends a request to an engine in the background, and reports the outcome to its circuit breaker. That tells an engine that
-// fails every request from one that fails only those of one client or for one path.
+// fails every request from one that fails only those of some clients or for some paths.
 func (d *Door) testEngine(e *session.LocalEngine) {
 	if _, running := d.testing.LoadOrStore(e, nil); running {
 		return
 	}
 	permit, _ := e.Circuit.Closed()
 	d.spawn(func() {
-		resp, err := e.Pool.RoundTrip(d.life.ctx, &upstream.Request{
-			Method: http.MethodGet, Target: testPath, Host: cmp.Or(e.HostHeader(), e.Host()), Header: http.Header{},
-			HeadTimeout: d.settings().OfEngine(e.Name()).Traffic.HeadTimeout,
-		})
-		outcome := circuit.Answered
-		if err != nil {
-			outcome = session.Diagnose(d.life.ctx, err).Outcome()
-		} else {
-			_ = resp.Body.Close() // The body does not matter.
+		outcome := d.tryPath(e, testPath)
+		if outcome == circuit.Lost { // Unknown paths may be just the ones that crash.
+			outcome = d.tryPath(e, "/")
 		}
 		d.testing.Delete(e)
 		d.owner.RecordOutcome(e, permit, circuit.Source{}, outcome)
 	})
+}
+
+func (d *Door) tryPath(e *session.LocalEngine, path string) circuit.Outcome {
+	resp, err := e.Pool.RoundTrip(d.life.ctx, &upstream.Request{
+		Method: http.MethodGet, Target: path, Host: cmp.Or(e.HostHeader(), e.Host()), Header: http.Header{},
+		HeadTimeout: d.settings().OfEngine(e.Name()).Traffic.HeadTimeout,
+	})
+	if err != nil {
+		return session.Diagnose(d.life.ctx, err).Outcome()
+	}
+	_ = resp.Body.Close() // The body does not matter.
+	return circuit.Answered
 }

@@ -156,12 +156,22 @@ func accessThreats(before, after fsm.View, application string, now time.Time) (a
 	if life := fsm.SessionMaxLife.In(next); isSet(after) && (!isSet(before) || life < fsm.SessionMaxLife.In(old)) {
 		all = append(all, threat{func(s api.Session) bool { return now.Sub(s.Created) > life }, false})
 	}
+	for _, u := range after.Users() {
+		was := before.User(u.Name)
+		if was != nil && after.Access(after.Application(application)) == fsm.AccessGranted && losesGroup(was, u) {
+			all = append(all, refusalThreat(a, "", fsm.ToUser+u.Name))
+		}
+	}
 	for _, change := range grant.ChangesIn(before, after, application) {
 		for _, to := range change.Refuses {
 			all = append(all, refusalThreat(a, change.Document, to))
 		}
 	}
 	return all
+}
+
+func losesGroup(before, after *fsm.User) bool {
+	return slices.ContainsFunc(before.Groups, func(group string) bool { return !slices.Contains(after.Groups, group) })
 }
 
 // refusalThreat covers an entry of a grant that loses the documents of a pattern, or some addresses if the pattern is "".

@@ -26,7 +26,7 @@ const (
 	Opened
 	Reopened // a probe failed
 	Recovered
-	// Doubted means that enough requests have failed, but one client or one path may be at fault. The circuit stays closed, and the
+	// Doubted means that enough requests have failed, but the requests may be at fault. The circuit stays closed, and the
 	// caller should send a request of its own.
 	Doubted
 )

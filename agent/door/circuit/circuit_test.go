@@ -39,6 +39,9 @@ func drive(t *testing.T, script string, s Settings) (m machine, refused string) 
 		}
 		o := map[byte]Outcome{'L': Lost, 'T': Late, '.': Answered, '?': Unclear}[script[i]]
 		m = m.done(permit, o, source(c|0x20), now, 0.5, s)
+		if s.Failures > 0 && m.streak.n >= s.Failures && m.streak.clients { // The engine then drops the agent's own request too.
+			m = m.done(permit, Lost, Source{}, now, 0.5, s)
+		}
 	}
 	return m, refused
 }
@@ -91,6 +94,7 @@ func TestFailuresOfOneClientOrPathOnlyRaiseDoubt(t *testing.T) {
 	for name, from := range map[string]func(n string) Source{
 		"one client": func(n string) Source { return Source{"ada", "/" + n} },
 		"one path":   func(n string) Source { return Source{n, "/crash"} },
+		"one route":  func(n string) Source { return Source{n, "/crash/" + n} },
 	} {
 		var c Circuit
 		var got []Change

@@ -112,8 +112,11 @@ func (m machine) done(t Permit, o Outcome, who Source, now time.Time, r float64,
 		m.streak = failures{}
 	case failed && !m.tripped:
 		m.streak = m.streak.add(o, who)
-		if s.Failures > 0 && m.streak.n >= s.Failures && m.streak.clients && m.streak.paths {
-			return m.opened(2*m.streak.late > m.streak.n, now, r, s) // refuse open sessions too if most failures were timeouts
+		mostlyLate := 2*m.streak.late > m.streak.n
+		// Dropped connections for several paths prove nothing, because one crashing route, such as /report/ID, has many.
+		proven := who == Source{} || mostlyLate && m.streak.clients && m.streak.paths
+		if s.Failures > 0 && m.streak.n >= s.Failures && proven {
+			return m.opened(mostlyLate, now, r, s) // refuse open sessions too if most failures were timeouts
 		}
 	case failed && current:
 		return m.opened(o == Late, now, r, s)

@@ -110,6 +110,10 @@ func (o *Owner) infoOf(r *Session) Info {
 		Requests: r.requests, InFlight: int(r.inFlight) - len(r.sockets), WebSockets: len(r.sockets), HadSocket: r.hadSocket,
 		Door: r.door, Choice: r.choice.export(), Hosted: r.flags&flagHosted != 0, Returning: r.flags&flagReturning != 0 && !r.adopted,
 	}
+	for former := r.former; former != nil; former = former.former {
+		s.InFlight += int(former.inFlight) - len(former.sockets)
+		s.WebSockets += len(former.sockets)
+	}
 	if len(r.documents) > 0 {
 		s.First = r.documents[0]
 	}

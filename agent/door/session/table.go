@@ -317,6 +317,9 @@ func (r *Session) abandoned(now int64) bool {
 // open. They may be reopened.
 func (t *table) drop(e *LocalEngine, why ending.Reason, spare bool) (open []cut) {
 	t.each(func(r *Session) {
+		if r.Engine != e && !spare { // The session continues elsewhere, but what it has left open on e ends.
+			open = append(open, slices.DeleteFunc(r.cuts(why), func(c cut) bool { return c.row.Engine != e })...)
+		}
 		if r.Engine != e || spare && r.inUse() {
 			return
 		}

@@ -14,7 +14,7 @@ import (
 func TestDiskErrorEndsTheProcess(t *testing.T) {
 	bad := errors.New("bad disk")
 	var fatal error
-	w := &Log{LogStore: failing{bad}, log: zerolog.Nop(), fatal: func(err error) { fatal = err }}
+	w := &Log{stores: &Stores{}, LogStore: failing{bad}, log: zerolog.Nop(), fatal: func(err error) { fatal = err }}
 	if err := w.StoreLogs(nil); !errors.Is(err, bad) || !errors.Is(fatal, bad) {
 		t.Fatalf("StoreLogs = %v, fatal error = %v, want the disk's error for both", err, fatal)
 	}
@@ -26,7 +26,7 @@ func TestDiskErrorEndsTheProcess(t *testing.T) {
 func TestHangingDiskEndsTheProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var fatal atomic.Bool
-		w := &Log{LogStore: hanging{diskHung + time.Minute}, log: zerolog.Nop(), fatal: func(error) { fatal.Store(true) }}
+		w := &Log{stores: &Stores{}, LogStore: hanging{diskHung + time.Minute}, log: zerolog.Nop(), fatal: func(error) { fatal.Store(true) }}
 		go func() { _ = w.StoreLogs(nil) }()
 		time.Sleep(diskHung - time.Second)
 		if fatal.Load() {

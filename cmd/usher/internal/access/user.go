@@ -304,6 +304,12 @@ func userTokenList(c *command.Call) error {
 }
 
 func userTokenRevoke(c *command.Call) error {
+	all, _ := command.ListAll(c, c.API.UserTokens) // An error only costs the warning.
+	for _, t := range all.Items {
+		if t.ID == c.Arg(0) && t.State == api.TokenValid { // The user's other sessions stay.
+			c.AnnounceEnding(api.SessionFilter{User: t.User, Application: t.Application}, true)
+		}
+	}
 	t, err := command.InvokeWith(c, c.API.RevokeUserToken, c.Arg(0))
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher user-token list shows the IDs")

@@ -256,7 +256,11 @@ func auditAccess(c *command.Call) error {
 				if a.Explanation != "" {
 					reason += ": " + a.Explanation
 				}
-				rows = append(rows, []string{output.Time(a.At), a.Kind, a.User, a.Document, a.Client, output.NodeName(a.Node), reason})
+				where := a.Document
+				if where == "" && a.Kind == api.AccessEnded && a.Application != "" {
+					where = "application " + a.Application
+				}
+				rows = append(rows, []string{output.Time(a.At), a.Kind, a.User, where, a.Client, output.NodeName(a.Node), reason})
 			}
 			o.Table([]string{"AT", "WHAT", "USER", "DOCUMENT", "FROM", "DOOR", "REASON"}, rows)
 			if l.Next != "" {

@@ -38,6 +38,7 @@ func newSessionMover(c *command.Call) (*sessionMover, error) {
 	}
 	list := command.WithFilter(c.API.Sessions, api.SessionFilter{Node: node, Engine: c.CLI.String("engine")})
 	l, err := command.ListAll(c, list)
+	c.AnnounceEndingOf(l.Items, false)
 	switch unsaved := slices.DeleteFunc(l.Items, func(s api.Session) bool { return s.State.Saved() }); {
 	case err != nil:
 	case len(l.Missing) > 0:

@@ -240,6 +240,9 @@ func sessionMove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if c.CLI.Bool("yes") { // Otherwise the question has the number.
+		c.AnnounceEndingOf([]api.Session{s}, false)
+	}
 	whose := "the session"
 	if s.User != "" {
 		whose += " of " + s.User

@@ -2,7 +2,7 @@ package api
 
 import "fmt"
 
-// HeaderAnnounce, with any value, makes the API refuse a change that would end open pages, so that the caller can say so first.
+// HeaderAnnounce makes the API refuse a change that would end open pages, so that the caller can say so first. Any value will do.
 const HeaderAnnounce = "X-Usher-Announce"
 
 // CodeEndsPages (409) means that a request with HeaderAnnounce would end open pages. Nothing was changed.

@@ -105,11 +105,8 @@ func (c *PutGrant) level() uint32 {
 }
 
 func (g *Grant) what() string {
-	switch {
-	case g.Document != "":
+	if g.Document != "" {
 		return "document " + g.Document
-	case g.Reach != "":
-		return "path " + g.Path + ", reach " + g.Reach
 	}
 	return "path " + g.Path
 }
@@ -117,6 +114,9 @@ func (g *Grant) what() string {
 func (c *PutGrant) apply(t *tx) *Error {
 	row := c.Grant
 	row.Application = cmp.Or(row.Application, DefaultApplication)
+	if levelIn(t.txn) < LevelReach { // Older nodes would not decode the field.
+		row.Reach = ""
+	}
 	if err := row.check(); err != nil {
 		return err
 	}

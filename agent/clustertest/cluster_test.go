@@ -397,8 +397,8 @@ func TestTaskHistorySurvivesLeaderIsolation(t *testing.T) {
 		c.Net.Isolate(central.Host)
 		next := c.WaitCentral(central)
 		// If the run is on the node that is cut off, due times are skipped until that node counts as lost, which takes
-		// 45 s. The cut lasts long enough for most occurrences to succeed anyway.
-		time.Sleep(2 * time.Minute)
+		// 105 s. The cut lasts long enough for most occurrences to succeed anyway.
+		time.Sleep(5 * time.Minute)
 		c.Net.HealAll()
 
 		// Every due time has exactly one finished record.

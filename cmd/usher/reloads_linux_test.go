@@ -103,7 +103,7 @@ func writeLarge(t *testing.T, dir string) {
 // Each task must end with exactly one successful run, and the engines' counters must match the history: no attempt started twice,
 // and none went unrecorded.
 func TestEachReloadSucceedsOnceWhenCentralNodeIsKilled(t *testing.T) {
-	testtier.E2E(t, "runs three agents as processes, and waits 45 seconds for a lease to expire")
+	testtier.E2E(t, "runs three agents as processes, and waits 105 seconds for a lease to expire")
 	t.Setenv(stubEnv, "real")
 	for name, back := range map[string]bool{"it comes back": true, "it stays away": false} {
 		t.Run(name, func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestEachReloadSucceedsOnceWhenCentralNodeIsKilled(t *testing.T) {
 }
 
 func (r *reloadCluster) killCentral(t *testing.T, back bool) {
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	central, err := r.Leader(ctx)
 	testkit.OK(t, err)
@@ -129,7 +129,7 @@ func (r *reloadCluster) killCentral(t *testing.T, back bool) {
 	}
 	// Wait until every run has ended.
 	var all []api.Occurrence
-	if err := cluster.Until(ctx, 2*time.Minute, "every occurrence is over", func(ctx context.Context) error {
+	if err := cluster.Until(ctx, 4*time.Minute, "every occurrence is over", func(ctx context.Context) error {
 		l, err := client.Occurrences(ctx, api.OccurrenceFilter{})
 		all = l.Items
 		if err == nil && (len(all) < reloadsAtOnce || slices.ContainsFunc(all, func(o api.Occurrence) bool { return o.Ended.IsZero() })) {

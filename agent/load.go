@@ -108,7 +108,8 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 			st := local.Status()
 			e.FromCluster, e.Builtin = local.Config().FromCluster, local.Config().Builtin
 			if e.NoReload = st.NoReload; st.Health != peer.Dead {
-				if e.ListHash = st.Listing.Hash; v.FeatureLevel() < engine.LevelDiscards {
+				e.ListHash = st.Listing.Hash
+				if v.FeatureLevel() < engine.LevelDiscards {
 					e.ListHash = st.Listing.BaseHash
 				}
 			}

@@ -191,7 +191,8 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 	before, err := f.Stats(ctx)
 	r.runsMu.Lock()
 	defer r.runsMu.Unlock()
-	if p.before = before; run.cfg.Program && r.shared.Load() {
+	p.before = before
+	if run.cfg.Program && r.shared.Load() {
 		p.noteOrigins(before.Files)
 	}
 	r.releaseHeld(p)

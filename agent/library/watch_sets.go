@@ -160,7 +160,8 @@ func holdForRuns(all []*pendingChange, windows []*runWindow, now time.Time) {
 		hold = quiet < stableDeleted && !late
 	}
 	for _, s := range all {
-		if s.held = working != nil && (hold || now.Sub(s.since) < stableDeleted); s.held {
+		s.held = working != nil && (hold || now.Sub(s.since) < stableDeleted)
+		if s.held {
 			s.heldAt, s.heldFor, s.foreign = now, working.task, !awaited
 		}
 	}

@@ -17,7 +17,8 @@ type Deadline struct {
 func (d *Deadline) Set(at time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.at = at; d.notify != nil {
+	d.at = at
+	if d.notify != nil {
 		d.notify(at)
 	}
 }

@@ -182,7 +182,8 @@ func (l *Lease) TakeSeat(ctx context.Context, c Claim) *Failure {
 
 // Fail ends the lease of a request that got no response. sent means that the engine may have seen the request.
 func (l *Lease) Fail(out circuit.Outcome, who circuit.Source, sent bool) {
-	if l.o.RecordOutcome(l.Engine, l.permit, who, out); sent {
+	l.o.RecordOutcome(l.Engine, l.permit, who, out)
+	if sent {
 		l.End()
 	} else {
 		l.cancel()

@@ -439,7 +439,8 @@ func (a *app) account(usage map[int]meter.Usage, now time.Time) (seconds float64
 	var largest int64
 	for _, p := range a.launched { // These include the processes that wait for their stop signal.
 		p.share, p.seconds = max(usage[p.pid].Seconds-p.seconds, 0), usage[p.pid].Seconds
-		if seconds += p.share; p.share >= computing {
+		seconds += p.share
+		if p.share >= computing {
 			p.active, p.computed = now, now
 		}
 	}

@@ -163,7 +163,8 @@ func (a *Agent) buildBackend(r *running) {
 	a.registry.MustRegister(newcomers.gauge())
 	r.load = &loadReporter{
 		door: r.door, engines: a.engines.All, gossip: r.gossip, machine: a.opts.Machine, refused: newcomers.refused,
-		view: n.View, now: n.Now, certs: a.listeners.doorCerts, changed: make(chan struct{}, 1),
+		isSpare: a.isSpareRoute,
+		view:    n.View, now: n.Now, certs: a.listeners.doorCerts, changed: make(chan struct{}, 1),
 		unreachable: func() []peer.ID { return r.store.Unreachable(nodes.GossipFailures) },
 	}
 	a.registry.MustRegister(r.load)

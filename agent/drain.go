@@ -116,8 +116,9 @@ func (d *drainer) due() (func(session.Info) bool, ending.Reason) {
 		d.restart.NoteDeadline()
 		return func(s session.Info) bool { return !d.keeps(v, s) && !slices.ContainsFunc(s.Documents, d.homes.IsStuck) }, ending.Drained
 	}
-	tabsOnly := slices.DeleteFunc(slices.Clone(n.Engines), func(name string) bool {
-		draining := n.State == peer.StateDraining || v.EngineWish(peer.MakeEngineID(d.Self, name)).State == peer.StateDraining
+	tabsOnly := slices.DeleteFunc(v.EnginesAt(n), func(name string) bool {
+		withNode := n.State == peer.StateDraining && !v.IsShared(name)
+		draining := withNode || v.EngineWish(peer.MakeEngineID(d.Self, name)).State == peer.StateDraining
 		return !draining || !v.For(fsm.OwnerOf(applications, name)).ApplicationKind().WorkEndsWithTab()
 	})
 	if len(tabsOnly) == 0 {
@@ -125,7 +126,10 @@ func (d *drainer) due() (func(session.Info) bool, ending.Reason) {
 	}
 	return func(s session.Info) bool {
 		closed := s.HadSocket && s.WebSockets == 0 && s.InFlight == 0 && now.Sub(s.LastSeen) >= closedTabAfter
-		return closed && slices.Contains(tabsOnly, s.Engine.Name()) && !d.keeps(v, s)
+		if !closed || !slices.Contains(tabsOnly, s.Engine.Name()) {
+			return false
+		}
+		return v.IsShared(s.Engine.Name()) || !d.keeps(v, s)
 	}, ending.TabClosed
 }
 

@@ -11,8 +11,12 @@ import (
 
 // This file decides whom a drain waits for, and whom it still admits.
 
-// keepsEngine reports whether an engine's sessions can outlast this node's drain. They can if only the agent restarts.
+// keepsEngine reports whether an engine's sessions can outlast this node's drain. They can if the engine is shared, or if only the agent
+// restarts.
 func (d *drainer) keepsEngine(v fsm.View, name string) bool {
+	if v.IsShared(name) {
+		return true
+	}
 	if planned := v.Restart(d.Self); planned == nil || !planned.Exit {
 		return false
 	}
@@ -53,6 +57,8 @@ func (d *drainer) admits(id peer.EngineID) bool {
 	n, planned := v.Node(d.Self), v.Restart(d.Self)
 	inUse := slices.ContainsFunc(d.door.Loads(), func(l peer.EngineLoad) bool { return l.Name == id.Name() && l.Sessions > 0 })
 	switch {
+	case v.IsShared(id.Name()): // Only the engine's own drain matters, and that also waits for the sessions at other nodes.
+		return inUse || d.directory().SharedRoutes().AddOthers(d.Self, peer.EngineLoad{Name: id.Name()}).Sessions > 0
 	case n == nil, v.EngineWish(id).State == peer.StateDraining && !inUse:
 		return false
 	case n.State == peer.StateActive: // Only the engine drains.

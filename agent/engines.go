@@ -49,6 +49,11 @@ func (a *Agent) useEngines(r *running, g *group.Group, engines local.List) {
 	}
 }
 
+// isSpareRoute reports whether an engine is shared and has another owner, which alone exports its gauges.
+func (a *Agent) isSpareRoute(name string) bool {
+	return a.Directory().SharedRoutes().IsSpare(a.node.Self, name)
+}
+
 // ownAddresses returns the addresses of the agent's TCP listeners, by their descriptions.
 func (a *Agent) ownAddresses() map[string]netip.AddrPort {
 	l, out := &a.listeners, map[string]netip.AddrPort{"the cluster port": local.AddrPortOf(a.port.Addr())}

@@ -35,6 +35,7 @@ type loadReporter struct {
 	machine func() Machine
 	refused func() string // returns why the door refuses all new users, or ""
 	view    func() fsm.View
+	isSpare func(engine string) bool
 	now     func() time.Time
 	minute  stats.Meter
 	gauges  map[string]*placement.Gauge // by engine name
@@ -106,7 +107,7 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 				continue
 			}
 			st := local.Status()
-			e.FromCluster, e.Builtin = local.Config().FromCluster, local.Config().Builtin
+			e.FromCluster, e.Builtin = local.Config().FromCluster || local.Config().Shared, local.Config().Builtin
 			if e.NoReload = st.NoReload; st.Health != peer.Dead {
 				e.ListHash = st.Listing.Hash
 				if v.FeatureLevel() < engine.LevelDiscards {
@@ -123,7 +124,11 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 			}
 			reserve := int(fsm.PlacementMemoryReserve.In(v.For(fsm.OwnerOf(applications, e.Name))))
 			gauges[e.Name] = cmp.Or(r.gauges[e.Name], new(placement.Gauge))
-			e.Usage = gauges[e.Name].Assess(signalsOf(e.Usage.Work, st, m, reserve), r.now())
+			machine := m
+			if local.Config().Shared { // The engine runs elsewhere.
+				machine = Machine{}
+			}
+			e.Usage = gauges[e.Name].Assess(signalsOf(e.Usage.Work, st, machine, reserve), r.now())
 		}
 		if names.IgnoreCase { // engines report names in their original case
 			e.Documents = names.Keys(e.Documents)
@@ -168,6 +173,9 @@ func (r *loadReporter) Describe(ch chan<- *prometheus.Desc) {
 func (r *loadReporter) Collect(ch chan<- prometheus.Metric) {
 	load, saturated := r.descs()
 	for _, e := range r.engines() {
+		if r.isSpare(e.Name()) {
+			continue
+		}
 		l, _ := cmp.Or(r.last.Load(), &peer.Load{}).Engine(e.Name())
 		full := 0.0
 		if l.Usage.Saturated {

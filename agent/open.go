@@ -194,7 +194,7 @@ func (a *Agent) openWorkloads(ctx context.Context) (err error) {
 	a.engines = local.NewSet(local.Options{
 		Node: n, Network: o.Network, Dial: a.egress.DialKnown, ReloadDelay: o.ReloadDelay, Registerer: a.registry, Processes: o.Processes,
 		Demo:         o.Demo,
-		OwnAddresses: a.ownAddresses, LibraryFolder: libraryFolder,
+		OwnAddresses: a.ownAddresses, LibraryFolder: libraryFolder, IsSpare: a.isSpareRoute,
 	})
 	engines, err := a.engines.Prepare(ctx, cfg)
 	if err != nil {

@@ -57,11 +57,15 @@ func (a *Agent) serveReloads(ctx context.Context, r *running, g *group.Group) er
 	g.Go("report of engines and programs", func(ctx context.Context) error { return a.reportWorkloads(ctx, r, changed) })
 	var applications []*fsm.Application
 	var self *fsm.Node
+	var certificates []string
 	// Until the projection opens, the state may be one from the cluster's history, whose engines must not be contacted.
 	for opening, report := r.projection.Opened(), false; ; {
 		v := a.node.View()
-		if all, row := v.Applications(), v.Node(a.node.Self); opening == nil && (row != self || !slices.Equal(all, applications)) {
-			applications, self = all, row
+		all, row := v.Applications(), v.Node(a.node.Self)
+		inherited := slices.Concat(fsm.EngineCertificateAuthorities.In(v), fsm.EngineCertificateNames.In(v))
+		isSame := row == self && slices.Equal(all, applications) && slices.Equal(inherited, certificates)
+		if opening == nil && !isSame {
+			applications, self, certificates = all, row, inherited
 			if engines, differ := a.engines.PrepareForApplications(ctx, a.Config()); differ {
 				a.useEngines(r, g, engines)
 				report = true

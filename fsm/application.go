@@ -44,6 +44,9 @@ type Application struct {
 	EngineNodes []string // names of nodes, sorted
 	EngineTags  []string // sorted
 	EngineNames []string // the name of each URL's engine; PutApplication chooses them
+
+	// SharedURLs lists those of EngineURLs that name the same server for every node; see SharedEngine. It was added at feature level 14.
+	SharedURLs []string
 }
 
 // CodecEncodeSelf implements codec.Selfer.
@@ -268,6 +271,9 @@ func (c *PutApplication) level() uint32 {
 	if c.Application.hasEngineFields() {
 		level = max(level, LevelEngineURLs)
 	}
+	if len(c.Application.SharedURLs) > 0 {
+		level = max(level, LevelSharedEngines)
+	}
 	return level
 }
 
@@ -277,6 +283,10 @@ func (c *PutApplication) apply(t *tx) *Error {
 	if levelIn(t.txn) < LevelEngineURLs { // An older node would not have decoded these fields.
 		row.EngineURLs, row.EngineNodes, row.EngineTags = nil, nil, nil
 	}
+	if levelIn(t.txn) < LevelSharedEngines {
+		row.SharedURLs = nil
+	}
+	row.SharedURLs = row.listedSharedURLs()
 	if err := row.nameEngines(old); err != nil {
 		return err
 	}
@@ -295,10 +305,14 @@ func (c *PutApplication) apply(t *tx) *Error {
 	if err := checkOverlap(t.txn, &row); err != nil && !t.deferred {
 		return err
 	}
+	if err := t.checkSharedLimit(&row); err != nil {
+		return err
+	}
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
 	t.put(tableApplications, &row)
 	t.delayHTTPS(old, &row)
 	t.forgetReplacedEngines(old, &row)
+	t.convertEngineWishes(old, &row)
 	return nil
 }
 

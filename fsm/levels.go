@@ -69,6 +69,7 @@ const (
 	levelAppsClosed      = 14 // a cluster's first engine for apps is closed until an application claims it
 	levelKeepSignIns     = 14 // a wider allow list, or the same sign_in.provider, signs no one out
 	levelReplacedEngines = 14 // an engine's drain and weight end when its application drops its URL
+	LevelSharedEngines   = 14 // several nodes forward to one server that has no agent
 	LevelSteadyRuns      = 14 // starts extend leases, a late all-of is recorded, restarts keep own tasks, and any reload can spread
 )
 

@@ -163,7 +163,7 @@ func (t *tx) checkNodeLimit(n, leaves *Node) *Error {
 	if l == nil || len(n.Engines) == 0 { // There is no limit without a license, and a node without engines does not count toward it.
 		return nil
 	}
-	limit, active := l.Nodes(t.now), 0
+	limit, active := l.Nodes(t.now), len(sharedServers(applicationsIn(t.txn)))
 	for other := range each[*Node](t.txn, tableNodes) {
 		if other.Serves() && other.ID != n.ID && (leaves == nil || other.ID != leaves.ID) {
 			active++
@@ -179,9 +179,9 @@ func (t *tx) checkNodeLimit(n, leaves *Node) *Error {
 // Serves reports whether the node counts toward the license's node limit: it is active and has engines.
 func (n *Node) Serves() bool { return n.State == peer.StateActive && len(n.Engines) > 0 }
 
-// ServingNodes returns the number of nodes that count toward the license's node limit.
+// ServingNodes returns the number of nodes and shared servers that count toward the license's node limit.
 func (v View) ServingNodes() int {
-	serving := 0
+	serving := v.SharedServers()
 	for _, n := range v.Nodes() {
 		if n.Serves() {
 			serving++
@@ -226,7 +226,8 @@ type EngineWish struct {
 
 // EngineWish returns the state and weight set for an engine. The default is active with the default weight.
 func (v View) EngineWish(id peer.EngineID) EngineWish {
-	return engineWish(get[*EngineWish](v.txn, tableEngines, string(id)), id)
+	shared := get[*EngineWish](v.txn, tableEngines, string(sharedWishID(id.Name())))
+	return engineWish(cmp.Or(shared, get[*EngineWish](v.txn, tableEngines, string(id))), id)
 }
 
 // EngineWishes lists the engines with a non-default state or weight, sorted by ID.
@@ -237,8 +238,13 @@ func (v View) EngineWishes() EngineWishes { return all[*EngineWish](v.txn, table
 
 // Of returns the same result as View.EngineWish.
 func (all EngineWishes) Of(id peer.EngineID) EngineWish {
-	if at, found := slices.BinarySearchFunc(all, id, func(w *EngineWish, id peer.EngineID) int { return cmp.Compare(w.ID, id) }); found {
-		return *all[at]
+	if len(all) == 0 {
+		return engineWish(nil, id)
+	}
+	for _, key := range []peer.EngineID{sharedWishID(id.Name()), id} {
+		if at, found := slices.BinarySearchFunc(all, key, func(w *EngineWish, id peer.EngineID) int { return cmp.Compare(w.ID, id) }); found {
+			return *all[at]
+		}
 	}
 	return engineWish(nil, id)
 }
@@ -280,11 +286,14 @@ func (c *SetEngine) apply(t *tx) *Error {
 	if n == nil {
 		return t.noNode(string(c.ID.Node()))
 	}
-	if !slices.Contains(n.Engines, c.ID.Name()) {
+	id := c.ID
+	if isShared(applicationsIn(t.txn), id.Name()) {
+		id = sharedWishID(id.Name())
+	} else if !slices.Contains(n.Engines, c.ID.Name()) {
 		return refuse(CodeNotFound, "node %s has no engine %q", n.Name, clip(c.ID.Name(), 64))
 	}
-	old := get[*EngineWish](t.txn, tableEngines, string(c.ID))
-	row := engineWish(old, c.ID)
+	old := get[*EngineWish](t.txn, tableEngines, string(id))
+	row := engineWish(old, id)
 	if err := match(c.If, row.Meta, "engine "+string(c.ID)); err != nil {
 		return err
 	}

@@ -401,6 +401,16 @@ var laterSpecs = map[uint32][]Spec{
 				"catch-up limits the wait."},
 	},
 	14: {
+		{"door.redirect_root", TypeBool, "false", 0, 0, nil,
+			"For an application with a prefix: redirect / at its hosts to that prefix, unless another application has the whole host."},
+		{"door.url_header", TypeText, "", 0, 64, nil,
+			"Request header in which engines get the URL that the user requested, such as X-RSC-Request for Posit Connect. Empty sends none."},
+		{"engine.certificate_authorities", TypeList, "", 0, 16 * kib, nil,
+			"The only CAs to trust for an application's engine URLs, as base64 certificates; usher application set --engine-ca sets this " +
+				"from a file. If it is empty, each node trusts its system's CAs and its engine.ca."},
+		{"engine.certificate_names", TypeList, "", 0, 2 * kib, nil,
+			"Names to expect in the certificates at an application's engine URLs: HOST for all, or ENGINE=HOST for one. By default, " +
+				"that is the URL's host."},
 		{"engine.identity_groups", TypeList, "", 0, 2 * kib, nil,
 			"Groups whose members the engines are told of, besides those that the application's grants name. Applies if " +
 				"engine.identity passes groups."},
@@ -435,7 +445,7 @@ var applicationSettings = map[uint32][]string{
 	11: {"door.https", "session.hold"},
 	12: {"door.document_hosts", "door.pass_preflights", "session.affinity"},
 	13: {},
-	14: {"engine.identity_groups"},
+	14: {"door.redirect_root", "door.url_header", "engine.certificate_authorities", "engine.certificate_names", "engine.identity_groups"},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

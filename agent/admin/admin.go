@@ -207,7 +207,7 @@ func New(cfg Config) *Server {
 		Backend: cfg.Backend, Statistics: cfg.Figures, Now: cfg.Now, Log: cfg.Log, Tasks: index, AwaitTest: alerts.AwaitTest,
 		Warnings: []func(overview.State) []api.Warning{
 			index.Warnings, files.Warnings, access.Warnings, alerts.Warnings, cluster.CertificateWarnings,
-			sessions.Warnings(cfg.Inventory), sessions.HTTPSWarnings(cfg.TLSPort),
+			sessions.Warnings(cfg.Inventory), sessions.HTTPSWarnings(cfg.TLSPort), sessions.RouteWarnings,
 		},
 		LicenseWarnings: licenses.Warnings,
 	})

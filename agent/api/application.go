@@ -24,7 +24,8 @@ type ApplicationSpec struct {
 	Settings      map[string]string `json:"settings,omitempty"` // overrides of cluster settings
 
 	// EngineURLs define engines that every selected node runs, such as http://127.0.0.1:3000. They are named after the application,
-	// and their names are added to Engines. A PUT that has none of these three fields keeps their values.
+	// and their names are added to Engines. A PUT that has none of these three fields keeps their values. A URL that is not on loopback
+	// defines a shared engine, unless exactly one node and no tag is selected; see Engine.Shared.
 	EngineURLs []string `json:"engine_urls,omitzero"`
 	// EngineNodes and EngineTags select the nodes with one of these names or tags. If both are empty, all nodes are selected.
 	EngineNodes []string `json:"engine_nodes,omitempty"`
@@ -63,6 +64,8 @@ type Application struct {
 	EngineIDs []peer.EngineID `json:"engine_ids"` // the engines that currently belong to it
 	By        string          `json:"by"`
 	At        time.Time       `json:"at,omitzero"`
+	// EngineNames holds the name of the engine for each of EngineURLs.
+	EngineNames []string `json:"engine_names,omitempty"`
 	// HostProblems describes what prevents users from reaching the application, as seen by the responding node. Lists omit it.
 	HostProblems []string `json:"host_problems,omitempty"`
 	// NeedsHTTPS means that no one can open the application until it has door.https, because users must sign in. Lists omit it.

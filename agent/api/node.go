@@ -140,6 +140,11 @@ type Engine struct {
 
 	Application string `json:"application,omitempty"` // "(closed)" if the setting engine.closed matches it
 	Origin      string `json:"origin,omitempty"`      // OriginFile or OriginCluster
+
+	// Shared means that the engine is a server without an agent, to which several nodes can forward. It is listed once, and Node is its
+	// present owner. Routes for one engine accept it under any node.
+	Shared    bool  `json:"shared,omitempty"`
+	ReachedBy []Ref `json:"reached_by,omitempty"` // if Shared: the running nodes whose probes it passes
 }
 
 // Values of Engine.Origin.
@@ -188,7 +193,8 @@ type Session struct {
 	// State is nil unless session.save_every is set.
 	State *SessionState `json:"state,omitempty"`
 
-	Application string `json:"application"` // the application of its engine
+	Application string `json:"application"`      // the application of its engine
+	Shared      bool   `json:"shared,omitempty"` // see Engine.Shared; the session then outlasts its node
 
 	Seat   *SessionSeat `json:"seat,omitempty"`   // its license seat; nil if it needs none
 	Door   *Ref         `json:"door,omitempty"`   // the node whose door received it; nil if unknown

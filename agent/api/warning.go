@@ -152,6 +152,7 @@ const (
 	WarnEnginesClosed  = "engines_closed"   // the setting engine.closed keeps all users from some engines
 	WarnGrantsNoEffect = "grants_no_effect" // the grants of an application are ignored, or one can never match
 	WarnGrantReach     = "grant_reach"      // a grant for paths also opens other addresses, and no operator has confirmed that
+	WarnSingleRoute    = "single_route"     // only one node forwards to a server without an agent
 	WarnPublicOnly     = "public_only"      // an application's grants open only public paths, so users are refused everywhere else
 )
 
@@ -174,7 +175,7 @@ func WarningCodes() []string {
 		WarnCertificateFailed, WarnEdgeUnreachable, WarnClusterHeld, WarnEngineFailing,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 		WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites, WarnTaskSkipped,
-		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed, WarnGrantReach, WarnPublicOnly,
+		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed, WarnGrantReach, WarnPublicOnly, WarnSingleRoute,
 	}
 }
 

@@ -198,7 +198,7 @@ func TestUnusableEngineURLIsRefusedAndChangesNothing(t *testing.T) {
 			"is not an engine URL":         wikiAt("127.0.0.1:3000"),
 			"host and port only":           wikiAt(wikiURL + "/wiki"),
 			"listed twice":                 wikiAt(wikiURL, wikiURL+"/"),
-			"names one machine":            wikiAt("http://10.0.0.1:3000"),
+			"names no machine":             wikiAt("http://0.0.0.0:3000"),
 			"egress.allow_networks":        on("n1", "http://"+metadataIP),
 			"on n2, 127.0.0.1:14748 is":    wikiAt("http://127.0.0.1:14748"),
 			"is the admin API":             wikiAt("http://localhost:14748"),

@@ -21,6 +21,7 @@ import (
 //
 //	/            the request's headers as JSON (see echo), as for any unlisted path
 //	/slow?ms=N   the same after N ms
+//	/issue/KEY   the same at once, with a client key
 //	/stall?ms=N  half a response, a pause of N ms, and the rest
 //	/cut         half a response, and then closes the connection
 //	/vanish      closes the connection
@@ -101,6 +102,10 @@ func (e *fakeEngine) handler() http.Handler {
 		w.WriteHeader(http.StatusFound)
 	})
 	mux.Handle("/start", http.RedirectHandler("/", http.StatusFound))
+	mux.HandleFunc("/issue/{key}", func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set(issuedKeyHeader, r.PathValue("key"))
+		e.echo(w, r)
+	})
 	mux.HandleFunc("/slow", func(w http.ResponseWriter, r *http.Request) {
 		pause(r.Context(), requestedPause(r))
 		e.echo(w, r)

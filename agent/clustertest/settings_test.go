@@ -35,6 +35,11 @@ type settingCase struct {
 
 // testedElsewhere maps the settings that need more than a simple check to the tests that cover them.
 var testedElsewhere = map[string]func(*testing.T){
+	"door.redirect_root":             TestApplicationBelowAPrefixGetsTheRootAndTheOriginalURL,
+	"door.url_header":                TestApplicationBelowAPrefixGetsTheRootAndTheOriginalURL,
+	"engine.certificate_authorities": TestHTTPSServerIsTrustedByItsApplicationOrByTheNode,
+	"engine.certificate_names":       TestHTTPSServerIsTrustedByItsApplicationOrByTheNode,
+
 	"engine.identity_groups": TestEnginesGetFurtherGroupsOnlyIfTheirApplicationAsks,
 	"audit.access_keep":      TestAnyNodeListsAccessRecordsOfAllDoors,
 	"audit.access_size":      TestAnyNodeListsAccessRecordsOfAllDoors,

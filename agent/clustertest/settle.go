@@ -169,7 +169,7 @@ func (c *Cluster) checkDoor(dir *peers.Directory, latest fsm.View, after time.Ti
 		}
 		for _, name := range row.Engines {
 			id := peer.MakeEngineID(n.ID(), name)
-			i := slices.IndexFunc(dir.Engines, func(e placement.Candidate) bool { return e.Engine == id })
+			i := slices.IndexFunc(dir.Engines, func(e placement.Candidate) bool { return dir.Routes.Same(e.Engine, id) })
 			if i < 0 || dir.Engines[i].Health != peer.Healthy && !slices.Contains(n.Unhealthy, name) {
 				return fmt.Errorf("does not see engine %s of %s as healthy", name, n.Name)
 			}

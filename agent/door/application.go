@@ -32,6 +32,7 @@ type ApplicationSettings struct {
 	Answer      []HeaderChange // changes to response headers
 
 	DocumentHosts map[string]string // further hosts, each with the path of its only document; see read_ownhost.go
+	RedirectRoot  bool              // / at its hosts redirects to its path, unless another application has the whole host
 
 	prefix string        // prefix of the application's document keys
 	cookie string        // name of its session cookie
@@ -220,6 +221,25 @@ func (r *request) chooseApplication() {
 			r.prefix = r.Path[:len(p.path)-1]
 		}
 	}
+	if r.set != all.fallback || string(r.Path) != "/" {
+		return
+	}
+	for i := range all.paths {
+		if p := &all.paths[i]; p.set.Application.RedirectRoot && p.matchesHost(host) {
+			r.set, r.mount = p.set, p.path[:len(p.path)-1]
+			return
+		}
+	}
+}
+
+func (p *pathOfHost) matchesHost(host []byte) bool {
+	var buf [maxHost]byte
+	name := lowerHost(&buf, host)
+	suffix, isWildcard := strings.CutPrefix(p.host, "*")
+	if !isWildcard {
+		return string(name) == p.host
+	}
+	return len(name) > len(suffix) && string(name[len(name)-len(suffix):]) == suffix
 }
 
 // pathAt returns the application path that matches host and path, or nil. The trailing slash of the application path is optional.
@@ -230,10 +250,7 @@ func (a *applications) pathAt(host, path []byte) *pathOfHost {
 		if n := len(p.path) - 1; len(path) < n || string(path[:n]) != p.path[:n] || len(path) > n && path[n] != '/' {
 			continue
 		}
-		var buf [maxHost]byte
-		name := lowerHost(&buf, host)
-		below, all := strings.CutPrefix(p.host, "*")
-		if string(name) == p.host || all && len(name) > len(below) && string(name[len(name)-len(below):]) == below {
+		if p.matchesHost(host) {
 			return p
 		}
 	}

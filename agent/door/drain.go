@@ -47,7 +47,7 @@ func (d *Door) Streams() int {
 }
 
 // ExpiredSessions counts the expired sessions whose users would still return to the local engines.
-func (d *Door) ExpiredSessions() int { return d.traces.Expired() }
+func (d *Door) ExpiredSessions() int { return d.traces.Expired(d.routes().Has) }
 
 // stateForReturning is like assignedState, for a user who returns to their work.
 func (d *Door) stateForReturning(e peer.EngineID) peer.State {

@@ -75,7 +75,7 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 	x := d.newFastPath(c, r)
 	defer x.free()
 	x.binding, x.node = b, b.Engine.Node()
-	d.noteToken(r, b.Session, x.node)
+	d.noteToken(r, b.Session, b.Engine)
 	if r.set.ShowNode {
 		// Look the name up now, because the node may be removed from the cluster before the response arrives.
 		x.nodeName = d.nodeName(x.node)
@@ -135,6 +135,9 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	t, ok := d.sessionOf(r, set.sessionCookie())
 	// The fast path sets no cookies. One must be set if there is none, if it is another user's, or if it does not name the user yet.
 	if user := cookie.UserOf(r.user); !ok || t.Excludes(user) || d.sealer.Lacks(t, user) {
+		return balancer.Binding{}, false
+	}
+	if d.peers.Route(d.cfg.Directory(), t.Engine) != t.Engine { // The cookie must get the new route.
 		return balancer.Binding{}, false
 	}
 	// If the engine has been assigned to another application since the cookie was set, the slow path must replace the session.

@@ -40,6 +40,9 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 	if x.row == nil { // Wait longer for a remote engine, so that its owner times out first and reports the slow engine.
 		limit += ownerGrace
 		w.Hold(x.r.set.hold(), isSafe(x.r.Method))
+		if hasSpare := len(x.d.routes()[x.binding.Engine.Name()]) > 1; hasSpare && isSafe(x.r.Method) {
+			w.Movable()
+		}
 	} else {
 		w.For(x.binding.Session.Tag())
 	}

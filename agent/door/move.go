@@ -82,7 +82,7 @@ func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID,
 	if err != nil {
 		return Interrupted{}, err
 	}
-	if to == r.Engine.ID {
+	if d.routes().Same(to, r.Engine.ID) {
 		return Interrupted{}, notMoved("the session is already on %s", d.cfg.Directory().EngineName(to))
 	}
 	if d.hasHomes() {
@@ -165,7 +165,7 @@ func (d *Door) serveTake(p *reply) *session.Failure {
 func (x *exchange) follow(b balancer.Binding, to peer.EngineID) balancer.Binding {
 	return balancer.Binding{
 		Session: b.Session, Engine: to, Issued: b.Issued, Moves: b.Moves + 1,
-		MovedFrom: x.d.nodeName(b.Engine.Node()), Left: session.Move{From: b.Engine, Why: session.MovedOnRequest},
+		MovedFrom: x.d.nodeName(x.engine.Node()), Left: session.Move{From: x.engine, Why: session.MovedOnRequest},
 	}
 }
 

@@ -2,6 +2,7 @@ package door
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
@@ -24,12 +25,12 @@ import (
 // previous names a browser's previous session. The zero value stands for none.
 type previous struct {
 	name affinity.Name
-	node peer.ID
-	user bool // it was the session of the request's user, and not an anonymous one from before the user was identified
+	at   peer.EngineID // only the node is known if it comes from the lasting cookie, or only the name if the engine is shared
+	user bool          // it was the session of the request's user, and not an anonymous one from before the user was identified
 }
 
 func (x *exchange) previousOf(b balancer.Binding) previous {
-	return previous{affinity.OfSession(b.Session), b.Engine.Node(), b.User == cookie.UserOf(x.req.user)}
+	return previous{affinity.OfSession(b.Session), b.Engine, b.User == cookie.UserOf(x.req.user)}
 }
 
 // formerEngine returns the engine that has the work of the request's browser or user. It may wait for that engine's owner.
@@ -43,14 +44,14 @@ func (x *exchange) formerEngine(ctx context.Context, p previous, tried []peer.En
 			return f, nil
 		}
 	}
-	if p.node != "" {
+	if p.at != "" {
 		end, ok := x.beginWait()
 		defer end()
 		if !ok {
 			return balancer.Former{}, page.OwnerUnreachable
 		}
 		s := x.search(tried)
-		s.Name, s.Replace, s.Only = p.name, p.user, func(node peer.ID) bool { return node == p.node }
+		s.Name, s.Replace, s.Only = p.name, p.user, func(node peer.ID) bool { return node == p.at.Node() || p.at.Node() == "" }
 		found, pr := x.d.balancer.Find(ctx, s)
 		// A cookie that names a link is forged: anyone can compute the name of a user's link.
 		if f := balancer.FormerOf(found); pr != nil || f.Engine != "" && found.Session == "" {
@@ -58,6 +59,9 @@ func (x *exchange) formerEngine(ctx context.Context, p previous, tried []peer.En
 				f.Trace = session.TraceReplaced
 			}
 			return f, pr
+		}
+		if found == nil && x.lacksRoute(p.at.Name()) { // The trace may be on the other side of a partition.
+			return balancer.Former{Engine: x.dir.Routes.Owner(p.at.Name()), Unproven: true}, nil
 		}
 	}
 	if p.user {
@@ -93,8 +97,10 @@ func (x *exchange) search(tried []peer.EngineID) balancer.Search {
 
 const ownerHashLen = 8
 
-func ownerHash(name affinity.Name, node peer.ID, user string) []byte {
-	sum := sha256.Sum256(slices.Concat(name[:], []byte(node), []byte(user)))
+// ownerHash uses the node in at, or else the name. A shared engine has only that, because the cookie must outlast every node.
+func ownerHash(name affinity.Name, at peer.EngineID, user string) []byte {
+	owner := cmp.Or(string(at.Node()), string(at)+"/")
+	sum := sha256.Sum256(slices.Concat(name[:], []byte(owner), []byte(user)))
 	return sum[:ownerHashLen]
 }
 
@@ -117,8 +123,11 @@ func (sc *sessionCookies) setLast(h http.Header, b balancer.Binding) {
 	if x.req.takesHostCookies() {
 		kind = hostCookie
 	}
-	name := affinity.OfSession(b.Session)
-	value := base64.RawURLEncoding.EncodeToString(slices.Concat(name[:], ownerHash(name, b.Engine.Node(), x.user)))
+	name, at := affinity.OfSession(b.Session), b.Engine
+	if x.dir.Routes.Has(at.Name()) {
+		at = peer.MakeEngineID("", at.Name())
+	}
+	value := base64.RawURLEncoding.EncodeToString(slices.Concat(name[:], ownerHash(name, at, x.user)))
 	life := x.set.limitsOf(b.Engine.Name()).TraceLives().Link
 	life = max(life, set.SocketLife+set.Affinity)
 	h.Add("Set-Cookie", setCookieField(kind, sc.lastSameSite(), sc.lastName(), value, int(life/time.Second)))
@@ -135,7 +144,7 @@ func (sc *sessionCookies) clearLast(h http.Header) {
 // previous returns the last session of a browser that has no valid session cookie.
 func (sc *sessionCookies) previous() previous {
 	x := sc.x
-	if p := sc.readLast(hostCookie); p.node != "" {
+	if p := sc.readLast(hostCookie); p.at != "" {
 		return p
 	}
 	// Cookies from before the application had HTTPS may have been planted, which does no harm if they only choose the engine.
@@ -162,9 +171,16 @@ func (sc *sessionCookies) readLast(kind cookieKind) previous {
 		return previous{}
 	}
 	name, hash := affinity.Name(b), b[len(b)-ownerHashLen:]
+	var places []peer.EngineID
 	for node := range x.dir.Nodes {
-		if own := bytes.Equal(hash, ownerHash(name, node, x.user)); own || bytes.Equal(hash, ownerHash(name, node, "")) {
-			return previous{name, node, own}
+		places = append(places, peer.MakeEngineID(node, ""))
+	}
+	for engine := range x.dir.Routes {
+		places = append(places, peer.MakeEngineID("", engine))
+	}
+	for _, at := range places {
+		if own := bytes.Equal(hash, ownerHash(name, at, x.user)); own || bytes.Equal(hash, ownerHash(name, at, "")) {
+			return previous{name, at, own}
 		}
 	}
 	return previous{}
@@ -180,9 +196,11 @@ func (d *Door) traceLives(engine string) affinity.Lives {
 	return set.limitsOf(engine).TraceLives()
 }
 
-// sweepTraces prunes the traces and saves them, without waiting for the disk.
+// sweepTraces prunes, copies and saves the traces, without waiting for the network or the disk.
 func (d *Door) sweepTraces() {
-	if d.traces.Prune(); d.traces.Due() {
+	d.traces.Prune()
+	d.copier.Tick()
+	if d.traces.Due() {
 		d.spawn(d.traces.Save)
 	}
 }

@@ -71,6 +71,8 @@ func (d *Door) serveAgent(req *request, fastFailure *session.Failure) http.Handl
 			})
 		case r.URL.Path == endPath:
 			serveControl(p, d.serveEnd)
+		case r.URL.Path == tracesPath:
+			serveControl(p, d.serveTraces)
 		case r.URL.Path == renewPath:
 			serveControl(p, d.serveRenew)
 		case r.URL.Path == recovery.KeepPath:

@@ -509,7 +509,11 @@ func (x *exchange) requireSameOrigin(question *page.Page) bool {
 func (x *exchange) endSessions(signOut bool) {
 	byNode := map[peer.ID][]session.ID{}
 	for _, t := range x.cookies.tokens() {
-		byNode[t.Engine.Node()] = append(byNode[t.Engine.Node()], t.Session)
+		for _, e := range x.d.routes().All(t.Engine) {
+			if node := e.Node(); e == t.Engine || !x.d.peers.Avoids(x.directory(), node) {
+				byNode[node] = append(byNode[node], t.Session)
+			}
+		}
 	}
 	x.end(x.r.Context(), byNode, signOut)
 	h := x.reply.w.Header()

@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/agent/wire/gzipped"
 	"github.com/ushercluster/usher/agent/wire/h2"
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -42,6 +43,7 @@ type exchange struct {
 	engine   peer.EngineID // the engine that responded or was tried last
 	session  session.ID
 	isNew    bool               // the current attempt opens a new session on a remote engine
+	spare    *routes.Route      // another route to the engine of the current attempt, which then need not wait for its own; or nil
 	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
 	stream   *admission         // set if the response is an event stream
 	auth     *authResult        // nil without forward authentication
@@ -204,7 +206,9 @@ func (x *exchange) serveOwnPage() bool {
 	case toPortalPath:
 		x.reply.redirectToPortal(x.req.portalPath())
 	case toPrefix:
-		x.redirectToPrefix()
+		x.redirectToPrefix(http.StatusPermanentRedirect)
+	case toMount:
+		x.redirectToPrefix(http.StatusFound)
 	case toHTTPS:
 		x.redirectToHTTPS()
 	case toRoot:
@@ -294,9 +298,7 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 			b, pr = x.reopen(ctx, b, tried)
 			continue
 		}
-		x.engine, x.session = b.Engine, b.Session
-		x.d.noteToken(x.req, b.Session, b.Engine.Node())
-		f := x.awaitEngine(ctx, b, x.awaitHome(ctx, b, x.try(ctx, b, fastFailure)))
+		f := x.tryRoutes(ctx, b, fastFailure)
 		if fastFailure = nil; f == nil {
 			return
 		}
@@ -335,7 +337,7 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 			if f.Refusal.Cause() == placement.NotHome && follows < maxFollows {
 				follows, tries = follows+1, tries+1 // looking for the document's home is not a failed attempt either
 			}
-			tried = append(tried, b.Engine)
+			tried = append(tried, x.d.routes().All(b.Engine)...)
 			b, pr = x.relocate(ctx, b, f.Refusal, tried)
 		}
 	}

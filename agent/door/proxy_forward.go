@@ -275,8 +275,10 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node peer.ID) *session.Failure {
 	pool := x.d.peers.To(node)
 	q.Pin, q.Safe = x.req.conn.pin(pool), isSafe(x.req.Method) && !x.body.streamed()
-	// A new session has no work to lose, so a request that only reads may be abandoned and sent elsewhere instead of being held.
-	if q.Movable = x.isNew && q.Safe; !q.Movable {
+	// If no work depends on this node, a request that only reads may be abandoned and sent elsewhere instead of being held. The hold still
+	// protects a response of an open session once it has begun.
+	q.Movable = q.Safe && !x.needsOwner()
+	if !q.Movable || !x.isNew {
 		q.Hold = x.d.sentHold(x.set, x.document)
 	}
 	resp, err := pool.RoundTrip(ctx, q)

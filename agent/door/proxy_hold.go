@@ -53,6 +53,9 @@ func (d *Door) closeOverdueSockets(node peer.ID, o peers.Outage) {
 
 // lost reports whether the request's session must leave its engine's node. A new session has no work to lose, so it is not held.
 func (x *exchange) lost() bool {
+	if x.spare != nil {
+		return x.d.peers.Avoids(x.directory(), x.engine.Node())
+	}
 	if x.isNew {
 		return x.d.peers.IsLost(x.directory(), x.engine.Node())
 	}
@@ -64,14 +67,17 @@ func (x *exchange) expired(e peer.EngineID) bool {
 	return x.d.peers.Expired(x.directory(), e.Node(), x.d.holdAt(e, x.set, x.document))
 }
 
+// needsOwner reports whether the request's session has work that only its engine's node leads to.
+func (x *exchange) needsOwner() bool { return !x.isNew && x.spare == nil }
+
 // held reports whether the request must wait for its engine's node.
 func (x *exchange) held() bool {
-	return !x.isNew && x.d.peers.Holds(x.directory(), x.engine.Node(), x.d.holdAt(x.engine, x.set, x.document))
+	return x.needsOwner() && x.d.peers.Holds(x.directory(), x.engine.Node(), x.d.holdAt(x.engine, x.set, x.document))
 }
 
 // awaitsRestart reports whether the request's session stays although its owner has stopped.
 func (x *exchange) awaitsRestart() bool {
-	return !x.isNew && x.d.holdAt(x.engine, x.set, x.document).Restart && !x.expired(x.engine)
+	return x.needsOwner() && x.d.holdAt(x.engine, x.set, x.document).Restart && !x.expired(x.engine)
 }
 
 // longestWait returns how long a request waits for an owner at most. Reachability checks normally end the hold earlier. The limit is

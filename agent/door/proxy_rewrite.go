@@ -276,16 +276,16 @@ func (x *fastPath) appendRewritten(dst, name, value []byte, setsCookie bool) ([]
 
 const fieldPrefix = "X-Forwarded-Prefix"
 
-// redirectToPrefix adds the trailing slash to the application's path. Without it, relative links would be wrong.
-func (x *exchange) redirectToPrefix() {
-	to := append(slices.Clone(x.req.prefix), '/')
+// redirectToPrefix redirects to the application's path, with the trailing slash. Without that, relative links would be wrong.
+func (x *exchange) redirectToPrefix(status int) {
+	to := []byte(x.req.mount + "/")
 	if x.req.Query != nil {
 		to = append(append(to, '?'), x.req.Query...)
 	}
 	h := x.reply.w.Header()
 	h.Set("Location", string(to))
 	h.Set("Cache-Control", "no-store")
-	x.reply.send(http.StatusPermanentRedirect, "text/plain; charset=utf-8", nil)
+	x.reply.send(status, "text/plain; charset=utf-8", nil)
 }
 
 // sendsPrefix reports whether the engine gets the prefix from the door. An application can remove or replace the header.

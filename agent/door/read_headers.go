@@ -181,6 +181,9 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 	if r.set.assertsIn(name) {
 		return dropField
 	}
+	if r.set.URLHeader != "" && bytes.EqualFold(name, []byte(r.set.URLHeader)) {
+		return dropField
+	}
 	if r.set.claimsIdentity(name, trusted) {
 		if trusted && isPlainName(name) { // the proxy probably set this header on purpose, so note its removal for the log
 			r.withheld = i + 1
@@ -260,6 +263,9 @@ func (r *request) appendFields(dst []byte) []byte {
 	if r.sendsPrefix() {
 		dst = append(append(append(dst, fieldPrefix+": "...), r.prefix...), '\r', '\n')
 	}
+	if r.url != nil {
+		dst = append(append(append(append(dst, r.set.URLHeader...), ": "...), r.url...), '\r', '\n')
+	}
 	return appendChanges(r.appendAssertion(dst), r.set.Application.Request)
 }
 
@@ -291,6 +297,9 @@ func (r *request) header(all http.Header) http.Header {
 	if r.sendsPrefix() {
 		h[fieldPrefix] = []string{string(r.prefix)}
 	}
+	if r.url != nil {
+		h[r.set.URLHeader] = []string{string(r.url)}
+	}
 	r.assert(h)
 	changeHeader(h, r.set.Application.Request)
 	if v := h["Max-Forwards"]; len(v) == 1 && string(r.Method) == http.MethodOptions {
@@ -299,6 +308,24 @@ func (r *request) header(all http.Header) http.Header {
 		}
 	}
 	return h
+}
+
+// readURL sets r.url. It must be called before a prefix is stripped from the path.
+func (r *request) readURL() {
+	name := r.set.URLHeader
+	// A client chooses its URL, so that must never reach a header that names the user. A header that the application sets also wins.
+	if name == "" || r.set.assertsIn([]byte(name)) || changes(r.set.Application.Request, []byte(name)) {
+		return
+	}
+	scheme, begin := "http://", len(r.scratch)
+	if r.client.secure {
+		scheme = "https://"
+	}
+	r.scratch = append(append(append(r.scratch, scheme...), r.client.host...), r.Path...)
+	if r.Query != nil {
+		r.scratch = append(append(r.scratch, '?'), r.Query...)
+	}
+	r.url = r.scratchSince(begin)
 }
 
 // fieldLine is a header that the door writes.

@@ -41,6 +41,7 @@ const (
 	toWorker // a service worker script, which the door replaces
 	toPortal
 	toPortalPath // a redirect to the portal
+	toMount      // a redirect from / to the application's prefix
 	toPrefix     // a redirect that adds a trailing slash
 	toHTTPS      // a redirect to HTTPS, or an ACME challenge
 	toRoot       // the root of a private CA, or the instructions for it
@@ -56,6 +57,9 @@ func (d *Door) targetOf(r *request) target {
 	}
 	if r.atConsole() {
 		return r.consoleTarget()
+	}
+	if r.mount != "" && string(r.Path) == "/" { // see ApplicationSettings.RedirectRoot
+		return toMount
 	}
 	if r.asksForKeysAtPrefix() {
 		return toKeys

@@ -50,6 +50,7 @@ type request struct {
 	page          portal.Page // with toPortal
 	signInPage    string      // with toSignIn: the result of signin.Route
 	formerPortal  bool        // the path is that of another product's portal, which an engine may serve
+	url           []byte      // the URL that the user requested; nil unless it goes into Settings.URLHeader
 	id            []byte
 	client        client
 	cookies       []sessionCookie
@@ -124,6 +125,7 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 		d.logDroppedIdentity(r)
 	}
 	d.nameRequest(r)
+	r.readURL()
 	path := r.Path
 	switch r.target = d.targetOf(r); {
 	case r.needsHTTPS(): // This precedes the check of the network, which a CA need not pass.

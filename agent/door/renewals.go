@@ -71,7 +71,7 @@ func (l *renewals) take() map[peer.ID]map[tokenHolder]int64 {
 
 // noteToken notes the expiry of the request's token, if it has one, for the session that it uses. Further requests of the connection with
 // the same token and session cost one comparison.
-func (d *Door) noteToken(r *request, id session.ID, owner peer.ID) {
+func (d *Door) noteToken(r *request, id session.ID, e peer.EngineID) {
 	var ends int64
 	switch {
 	case !r.tokenEnds.IsZero():
@@ -84,7 +84,9 @@ func (d *Door) noteToken(r *request, id session.ID, owner peer.ID) {
 	noted, mark := &r.conn.cacheOwner().notedToken, id.Tag()^uint64(ends<<32^r.began.Unix()/noteAgain) //nolint:gosec // a fingerprint
 	if noted.Load() != mark {
 		noted.Store(mark)
-		d.renewals.add(owner, tokenHolder{id, string(r.user)}, ends)
+		for _, route := range d.routes().All(e) { // The session may have streams open on an earlier route.
+			d.renewals.add(route.Node(), tokenHolder{id, string(r.user)}, ends)
+		}
 	}
 }
 

@@ -76,7 +76,8 @@ type Settings struct {
 	// WebSocketOrigins lists the other hosts whose pages may open WebSockets.
 	WebSocketOrigins OriginSettings
 	// OwnPath is the path prefix of the door's own pages: lowercase letters, digits and ".-_~" between two slashes.
-	OwnPath string
+	OwnPath   string
+	URLHeader string // canonical name of the header in which engines get the requested URL; empty for none
 	// HSTS is the max-age of Strict-Transport-Security (RFC 6797). 0 omits the header.
 	HSTS           time.Duration
 	HSTSSubdomains bool // add includeSubDomains

@@ -112,6 +112,9 @@ func (d *Door) localEnginesWork(dir *peers.Directory) bool {
 	var local []placement.Candidate
 	// The directory lacks this node's engines until its first load report.
 	for _, e := range d.owner.Engines() {
+		if dir.Routes.Has(e.Name()) { // It is not this node's own.
+			continue
+		}
 		c := placement.Candidate{Engine: e.ID}
 		d.owner.Describe(&c)
 		local = append(local, c)

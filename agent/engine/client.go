@@ -224,8 +224,13 @@ func (e *Engine) openSocket(ctx context.Context) (net.Conn, error) {
 	tc := tls.Client(rawio.NewConn(conn), e.tls)
 	if err := tc.HandshakeContext(ctx); err != nil {
 		_ = conn.Close() // Closing tc would try to send an alert.
-		if errors.As(err, new(x509.HostnameError)) {
+		switch otherName := errors.As(err, new(x509.HostnameError)); {
+		case otherName && e.cfg.FromCluster:
+			err = fmt.Errorf("%w; to expect one of its names, give its application --engine-tls-name", err)
+		case otherName:
 			err = fmt.Errorf("%w; to expect one of its names, set engine.tls_names", err)
+		case e.cfg.FromCluster && errors.As(err, new(x509.UnknownAuthorityError)):
+			err = fmt.Errorf("%w; to trust its CA, give its application --engine-ca", err)
 		}
 		return nil, fmt.Errorf("tls handshake with engine %s: %w", e.cfg.Name, err)
 	}

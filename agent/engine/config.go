@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"crypto/x509"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net"
@@ -40,6 +42,9 @@ type Config struct {
 
 	// FromCluster reports that an application defines this engine, and not the node's configuration.
 	FromCluster bool
+
+	// Shared reports that other nodes forward to the same server; see fsm.SharedEngine.
+	Shared bool
 
 	// HostHeader replaces the Host header of user requests. If it is empty, the header is preserved.
 	HostHeader string
@@ -322,6 +327,13 @@ func ParseURL(s string) (*url.URL, error) {
 	return checkURL(u)
 }
 
+// SameURL reports whether two texts are valid spellings of one engine URL.
+func SameURL(a, b string) bool {
+	x, errA := ParseURL(a)
+	y, errB := ParseURL(b)
+	return errA == nil && errB == nil && *x == *y
+}
+
 func parsePort(s string) (int, error) {
 	n, err := strconv.ParseUint(s, 10, 16)
 	if err != nil || n == 0 {
@@ -349,6 +361,33 @@ func defaultName(u *url.URL) string {
 	return host + port
 }
 
+// ParseAuthorities reads the entries of the setting engine.certificate_authorities.
+func ParseAuthorities(all []string) (*x509.CertPool, error) {
+	pool := x509.NewCertPool()
+	for i, text := range all {
+		der, _ := base64.StdEncoding.DecodeString(text) // A part of a certificate fails below.
+		cert, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, fmt.Errorf("entry %d is not a certificate in base64: give a file with usher application set --engine-ca", i+1)
+		}
+		pool.AddCert(cert)
+	}
+	return pool, nil
+}
+
+// SharedURLs returns the value of a.SharedURLs: the URLs that are not on loopback, unless the application ties them to one node.
+func SharedURLs(a *fsm.Application) (shared []string) {
+	if len(a.EngineTags) == 0 && len(a.EngineNodes) == 1 {
+		return nil
+	}
+	for _, text := range a.EngineURLs {
+		if u, err := ParseURL(text); err == nil && !IsLoopback(u) {
+			shared = append(shared, text)
+		}
+	}
+	return shared
+}
+
 // ParseTLSNames reads the names in the engines' certificates: "HOST" applies to all engines, and "NAME=HOST" to one. It returns
 // Config.TLSName by the names of the engines.
 func ParseTLSNames(all []string, engines []string) (map[string]string, error) {
@@ -358,8 +397,8 @@ func ParseTLSNames(all []string, engines []string) (map[string]string, error) {
 	})
 }
 
-// parsePerEngine reads entries of the form [NAME=]VALUE, and returns the value for each engine. In errors, what names the kind of
-// entry, and advice says how to correct an invalid value.
+// parsePerEngine reads entries of the form [NAME=]VALUE, and returns the value for each of engines and for each other name,
+// which an application may define. In errors, what names the kind of entry, and advice says how to correct an invalid value.
 func parsePerEngine(all, engines []string, what, advice string, valid func(string) bool) (map[string]string, error) {
 	out, common := map[string]string{}, ""
 	for _, s := range all {
@@ -369,8 +408,8 @@ func parsePerEngine(all, engines []string, what, advice string, valid func(strin
 		}
 		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
 		switch {
-		case named && !slices.Contains(engines, name):
-			return nil, fmt.Errorf("%s %.64q: this node has no engine %.64q, only %s", what, s, name, strings.Join(engines, ", "))
+		case named && !peer.ValidName(name):
+			return nil, fmt.Errorf("%s %.64q: %.64q is not the name of an engine; usher engine list shows the names", what, s, name)
 		case value == "" || !valid(value):
 			return nil, fmt.Errorf("%s %.64q: %s", what, s, advice)
 		case named:

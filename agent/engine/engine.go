@@ -41,6 +41,7 @@ type Options struct {
 	Timing     Timing                   // zero is DefaultTiming
 	Processes  process.System           // the local machine's processes; nil disables the process driver
 	Products   map[string]ProductDriver // by driver name
+	IsSpare    func() bool              // if set, reports whether another node exports the health of this shared engine
 }
 
 // Engine is one application server behind the agent. It is safe for concurrent use.
@@ -112,7 +113,7 @@ func New(cfg Config, o Options) (*Engine, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	m, err := newMetrics(o.Registerer, cfg.Name)
+	m, err := newMetrics(o.Registerer, cfg.Name, o.IsSpare)
 	if err != nil {
 		return nil, err
 	}
@@ -327,7 +328,20 @@ type metrics struct {
 	state   *prometheus.GaugeVec
 }
 
-func newMetrics(reg prometheus.Registerer, engine string) (*metrics, error) {
+// optional is a collector that exports nothing while omitted, which may be nil, returns true.
+type optional struct {
+	prometheus.Collector
+	omitted func() bool
+}
+
+// Collect implements prometheus.Collector.
+func (o optional) Collect(ch chan<- prometheus.Metric) {
+	if o.omitted == nil || !o.omitted() {
+		o.Collector.Collect(ch)
+	}
+}
+
+func newMetrics(reg prometheus.Registerer, engine string, isSpare func() bool) (*metrics, error) {
 	labels := prometheus.Labels{"engine": engine}
 	counter := func(name, help string) *prometheus.CounterVec {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels}, []string{"result"})
@@ -349,7 +363,7 @@ func newMetrics(reg prometheus.Registerer, engine string) (*metrics, error) {
 	if reg == nil {
 		return m, nil
 	}
-	for _, c := range []prometheus.Collector{m.probes, m.dials, m.reloads, m.seconds, m.state} {
+	for _, c := range []prometheus.Collector{m.probes, m.dials, m.reloads, m.seconds, optional{m.state, isSpare}} {
 		if err := reg.Register(c); err != nil {
 			return nil, fmt.Errorf("register metrics of engine %s: %w", engine, err)
 		}

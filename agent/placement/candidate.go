@@ -35,7 +35,16 @@ type Candidate struct {
 	Since         time.Time // when it was first seen healthy, for SlowStart; zero: long ago
 	Starting      bool      // its weight is still reduced by SlowStart, so contenders limits its share
 	Behind        bool      // its node is stuck with outdated library files, so it is the last resort
+	Shared        bool      // the node in Engine is only one route to it; see fsm.SharedEngine
 	Tags          []string
+}
+
+// Identity returns what identifies the engine, even if it is shared and gets another owner.
+func (c *Candidate) Identity() string {
+	if c.Shared {
+		return c.Engine.Name()
+	}
+	return string(c.Engine)
 }
 
 // Load is the reported load of an engine and its machine.

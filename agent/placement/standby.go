@@ -60,8 +60,8 @@ func NextStandbyChange(nodes []EngineNode, limit int, autoReturn bool) (StandbyC
 			active++
 		}
 	}
-	if limit > 0 && active > limit {
-		last := Surplus(nodes, limit)[0]
+	if allowed := max(limit, 0); limit != 0 && active > allowed {
+		last := Surplus(nodes, allowed)[0]
 		return StandbyChange{Deactivate: last.ID, Drain: !last.Lost}, true
 	}
 	room := limit == 0 || active < limit
@@ -82,6 +82,15 @@ func NextStandbyChange(nodes []EngineNode, limit int, autoReturn bool) (StandbyC
 		return returnToPreferred(nodes, room)
 	}
 	return StandbyChange{}, false
+}
+
+// RemainingLimit returns the limit for NextStandbyChange if shared servers take some of a license's nodes. It is negative if they take
+// all, because 0 means no limit.
+func RemainingLimit(licensed, sharedServers int) int {
+	if licensed == 0 {
+		return 0
+	}
+	return cmp.Or(licensed-sharedServers, -1)
 }
 
 func compareNodes(a, b EngineNode) int {

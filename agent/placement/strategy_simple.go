@@ -161,7 +161,7 @@ func (User) Compare(_, _ *Candidate) int { return 0 } // they are in order alrea
 // 2005).
 func Rendezvous(key []byte, cs []Candidate) {
 	score := func(c Candidate) float64 {
-		sum := sha256.Sum256(append(key[:len(key):len(key)], c.Engine...))
+		sum := sha256.Sum256(append(key[:len(key):len(key)], c.Identity()...))
 		// Uniform in (0, 1), so that the logarithm is finite and not 0.
 		u := (float64(binary.BigEndian.Uint64(sum[:])>>11) + 0.5) / (1 << 53)
 		return -float64(max(1, c.Weight)) / math.Log(u)

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -42,7 +43,12 @@ type Worker struct {
 	Slots   int // the limit that the node derives from its cores
 	Load    peer.Load
 
-	Programs []string // programs that the node offers, sorted
+	Programs []string     // programs that the node offers, sorted
+	Routes   routes.Table // of the whole cluster
+}
+
+func (w *Worker) hasOwnEngine() bool {
+	return slices.ContainsFunc(w.Load.Engines, func(e peer.EngineLoad) bool { return !w.Routes.Has(e.Name) })
 }
 
 // Place is where a task runs.
@@ -147,7 +153,7 @@ func nodeMismatch(n TaskNeeds, w *Worker) (reason string, depth int) {
 		return fmt.Sprintf("is %s", w.State), 5
 	case slices.Contains(n.Exclude, w.ID):
 		return "was tried already", 5
-	case n.BesideEngine && len(w.Load.Engines) == 0:
+	case n.BesideEngine && !w.hasOwnEngine():
 		return "has no engine", 6
 	}
 	return "", 0
@@ -184,6 +190,11 @@ func matchingEngines(n TaskNeeds, w *Worker) (names []string, reason string, dep
 			if depth < 7 {
 				reason = fmt.Sprintf("engine %q belongs to application %s, and the task does not name it", e.Name, n.Reserved[e.Name])
 				depth = 6
+			}
+		// A run that was planned for a former owner can still reach the engine from there.
+		case n.Only == "" && w.Routes.IsSpare(w.ID, e.Name):
+			if depth < 7 {
+				reason, depth = fmt.Sprintf("is not the owner of the shared engine %q", e.Name), 6
 			}
 		case e.NoReload:
 			if depth < 7 { // Keep an earlier reason with a higher depth, such as an unhealthy engine, because it is a closer match.

@@ -2,6 +2,8 @@ package projection
 
 import (
 	"fmt"
+	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/base/egress"
@@ -25,16 +27,32 @@ func ValidateEngineURLs(v fsm.View, a *fsm.Application) error {
 		if err != nil { // The text is not quoted, because it may contain a password.
 			return fmt.Errorf("engine URL: %w", err)
 		}
+		shared := slices.Contains(a.SharedURLs, text)
+		addr, _ := netip.ParseAddr(u.Hostname()) // The host may be a name.
 		switch err := guard.Check(u.Hostname()); {
 		case err != nil:
 			return fmt.Errorf("engine URL %q: %w", text, err)
 		case seen[u.Host]:
 			return fmt.Errorf("engine URL %q: its address is listed twice", text)
-		case !engine.IsLoopback(u) && (len(a.EngineNodes) != 1 || len(a.EngineTags) > 0):
+		case shared && v.FeatureLevel() < fsm.LevelSharedEngines:
 			return fmt.Errorf("engine URL %q is not on loopback, so it names one machine: choose the one node that forwards to it, "+
-				"with --node or engine_nodes, and no tag", text)
+				"with --node or engine_nodes, and no tag, or upgrade usher on every node so that all can", text)
+		case shared && addr.IsUnspecified():
+			return fmt.Errorf("engine URL %q names no machine: use 127.0.0.1 for an engine on each node, or the server's address", text)
 		}
 		seen[u.Host] = true
 	}
 	return nil
+}
+
+// checkCertificateSetting checks the settings by which the certificates of engines are verified.
+func checkCertificateSetting(key, canon string) (err error) {
+	switch {
+	case canon == "":
+	case key == string(fsm.EngineCertificateAuthorities):
+		_, err = engine.ParseAuthorities(strings.Split(canon, ","))
+	case key == string(fsm.EngineCertificateNames):
+		_, err = engine.ParseTLSNames(strings.Split(canon, ","), nil)
+	}
+	return err
 }

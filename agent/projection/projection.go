@@ -15,7 +15,6 @@ import (
 	"maps"
 	"net/http"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,7 +36,6 @@ import (
 	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/vault"
-	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -134,11 +132,11 @@ type inputs struct {
 	signOutsAt   uint64          // the revision from which signOuts was built
 	grants       grantInputs
 
-	applied bool                        // false forces the settings to be applied again
-	since   map[peer.EngineID]time.Time // when each engine became healthy; see sinceHealthy
-	rules   []*fsm.Rule                 // nil until first read
-	names   document.Names              // the name normalization with which the rules were compiled
-	egress  []netip.Prefix              // networks that the egress guard allows; nil until first read
+	applied bool                 // false forces the settings to be applied again
+	since   map[string]time.Time // when each engine became healthy; see sinceHealthy
+	rules   []*fsm.Rule          // nil until first read
+	names   document.Names       // the name normalization with which the rules were compiled
+	egress  []netip.Prefix       // networks that the egress guard allows; nil until first read
 }
 
 // New returns a Projection built from the node's current state.
@@ -260,158 +258,6 @@ func (p *Projection) refresh(v fsm.View) {
 	if self := v.Node(p.Self); (p.awaitBoot == 0 || self != nil && self.Boot >= p.awaitBoot) && !p.current.Swap(true) {
 		close(p.opened)
 	}
-}
-
-// directoryOf combines the configured nodes in the state with their live status from gossip.
-func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) *peers.Directory {
-	d := &peers.Directory{
-		Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(),
-		FeatureLevel: v.FeatureLevel(), Stale: v.Cached(), Builtin: map[peer.EngineID]bool{},
-	}
-	wishes := map[peer.EngineID]*fsm.EngineWish{}
-	for _, w := range v.EngineWishes() {
-		wishes[w.ID] = w
-	}
-	site, nodes, stuck := v.Node(self).Site(), v.Nodes(), v.StuckNodes()
-	// replaced holds the replaced nodes by the revision of their last change. One command changes both a node and its replacement,
-	// so that revision links the two.
-	replaced := map[uint64]peer.ID{}
-	for _, n := range nodes {
-		if n.State == peer.StateStandby && n.StateReason == fsm.ReasonReplaced {
-			replaced[n.Modified] = n.ID
-		}
-	}
-	for _, n := range nodes {
-		i, known := slices.BinarySearchFunc(members, n.ID, func(p peer.Peer, id peer.ID) int {
-			switch {
-			case p.ID < id:
-				return -1
-			case p.ID > id:
-				return 1
-			}
-			return 0
-		})
-		p := peer.Peer{ID: n.ID, Addr: n.Addr, Status: peer.StatusUnknown}
-		if known {
-			p = members[i]
-		}
-		if n.ID == self {
-			p.Status = peer.StatusAlive
-		}
-		info := peers.NodeInfo{
-			Name: n.Name, Status: p.Status, State: n.State, Addr: p.Addr, Site: n.Site(), Reported: p.Load.Received,
-			DoorDown: p.Load.DoorDown || p.Load.Refuses == peer.RefusesStopping, AtEdge: len(p.Load.Edges) > 0, Since: p.Since,
-			Replaced: replaced[n.Modified] == n.ID,
-		}
-		if r := v.Restart(n.ID); r != nil {
-			info.Restarting = r.Exit && r.Then != peer.StateDraining
-		}
-		if n.State == peer.StateActive {
-			info.Replaces = replaced[n.Modified]
-		}
-		d.Nodes[n.ID] = info
-		if p.Load.Received.IsZero() {
-			for _, name := range n.Engines {
-				d.Unreported = append(d.Unreported, candidateOf(n, p, peer.EngineLoad{Name: name}, self, site))
-			}
-		}
-		for _, e := range p.Load.Engines {
-			// If this state and that of the engine's node differ, the engine would otherwise go to the default application's users.
-			if e.FromCluster && owners.of(e.Name).EngineURL(e.Name) == "" {
-				continue
-			}
-			d.Engines = append(d.Engines, candidateOf(n, p, e, self, site))
-			if e.Builtin {
-				d.Builtin[peer.MakeEngineID(n.ID, e.Name)] = true
-			}
-			d.Engines[len(d.Engines)-1].Behind = stuck[n.ID]
-			if wish := wishes[peer.MakeEngineID(n.ID, e.Name)]; wish != nil {
-				applyOverride(d, &d.Engines[len(d.Engines)-1], wish)
-			}
-			d.Documents[peer.MakeEngineID(n.ID, e.Name)] = owners.of(e.Name).DocumentKeys(e.Documents)
-		}
-	}
-	d.DefaultUnused = !slices.ContainsFunc(nodes, func(n *fsm.Node) bool {
-		return slices.ContainsFunc(n.Engines, func(engine string) bool { return owners.of(engine) == nil })
-	})
-	d.Irreplaceable = irreplaceableEngines(v, d, owners)
-	for i := range d.Engines {
-		if d.Irreplaceable[d.Engines[i].Engine] {
-			d.Engines[i].State = peer.StateActive
-		}
-	}
-	d.Avoided, d.BestAtEdges = compareDoors(nodes, d.Nodes, v.Node(self))
-	d.OtherDoorServes = slices.ContainsFunc(nodes, func(n *fsm.Node) bool {
-		return n.ID != self && !onLoopback(n) && doorRank(n, d.Nodes[n.ID], false) <= rankDrained
-	})
-	return d
-}
-
-// irreplaceableEngines returns the value of Directory.Irreplaceable.
-func irreplaceableEngines(v fsm.View, d *peers.Directory, owners *owners) map[peer.EngineID]bool {
-	out := map[peer.EngineID]bool{}
-	for i := range d.Engines {
-		e := d.Engines[i].Engine
-		returnsActive := d.Nodes[e.Node()].Restarting && v.Restart(e.Node()).Then == peer.StateActive
-		if !returnsActive || v.EngineWish(e).State != peer.StateActive {
-			continue
-		}
-		out[e] = !slices.ContainsFunc(d.Engines, func(other placement.Candidate) bool {
-			works := !peers.Gone(other.Status) && (other.Health == peer.Healthy || other.Busy)
-			return works && other.State == peer.StateActive && owners.of(other.Engine.Name()) == owners.of(e.Name())
-		})
-	}
-	return out
-}
-
-// applyOverride applies an operator's weight and drain state for one engine to its candidate.
-func applyOverride(d *peers.Directory, c *placement.Candidate, w *fsm.EngineWish) {
-	c.Weight = max(c.Weight*w.Weight/peer.DefaultWeight, 1)
-	if w.State != peer.StateDraining || c.State != peer.StateActive {
-		return
-	}
-	c.State = peer.StateDraining
-	if d.Draining == nil {
-		d.Draining = map[peer.EngineID]bool{}
-	}
-	d.Draining[w.ID] = true
-}
-
-func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID, site string) placement.Candidate {
-	return placement.Candidate{
-		Engine: peer.MakeEngineID(n.ID, e.Name), NodeName: n.Name, Weight: n.Weight, Priority: n.Priority,
-		State: n.State, Status: p.Status, Health: e.Health, Busy: e.Busy, Local: n.ID == self, OtherSite: n.Site() != site, Tags: n.Tags,
-		OnDemand: e.ListHash != 0,
-		// Estimate when the engine's agent started from the number of its load reports, which it sends once per second.
-		Since: p.Load.Received.Add(-time.Duration(min(p.Load.Seq, 1<<20)) * time.Second),
-		Load: placement.Load{
-			Sessions: e.Sessions, Usage: e.Usage, Permille: e.Permille, CPUPermille: p.Load.CPUPermille,
-			MemFreeBytes: p.Load.MemFreeBytes, MemTotalBytes: p.Load.MemTotalBytes,
-		},
-	}
-}
-
-// sinceHealthy sets Candidate.Since, for slow start, to the time since which this node has continuously seen the engine healthy.
-// before is the result of the previous call, in which the zero time marks an engine that was not healthy.
-func sinceHealthy(cs []placement.Candidate, before map[peer.EngineID]time.Time, now time.Time) map[peer.EngineID]time.Time {
-	after := make(map[peer.EngineID]time.Time, len(cs))
-	for i := range cs {
-		if cs[i].Health != peer.Healthy || cs[i].Status != peer.StatusAlive && cs[i].Status != peer.StatusSuspect {
-			cs[i].Since, after[cs[i].Engine] = time.Time{}, time.Time{}
-			continue
-		}
-		since, known := before[cs[i].Engine]
-		switch {
-		// This node sees the engine for the first time, but the engine already has sessions, so keep the estimate from candidateOf.
-		// Otherwise a door that has just restarted would treat all engines as new.
-		case !known && cs[i].Load.Sessions > 0:
-			since = cs[i].Since
-		case since.IsZero():
-			since = now
-		}
-		cs[i].Since, after[cs[i].Engine] = since, since
-	}
-	return after
 }
 
 // owners maps engine names to their applications. The door looks this up for every request, so each name is matched against the

@@ -75,7 +75,7 @@ func (p *Projection) applicationSettings(v fsm.View, a *fsm.Application) (*door.
 	set.Application = door.ApplicationSettings{
 		Name: a.Name, Hosts: a.Hosts, StripPrefix: fsm.DoorStripPrefix.In(v), Maintenance: a.Maintenance,
 		Request: append(compressionOff(v, a), headerChanges(a.Request)...), Answer: headerChanges(a.Answer),
-		DocumentHosts: documentHosts(a),
+		DocumentHosts: documentHosts(a), RedirectRoot: fsm.DoorRedirectRoot.In(v),
 	}
 	return set, nil
 }
@@ -148,6 +148,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 			WebSocketIdleWarning:     fsm.DoorWebSocketIdleWarning.In(v),
 		},
 		Look:           branding.In(v),
+		URLHeader:      http.CanonicalHeaderKey(fsm.DoorURLHeader.In(v)),
 		OwnPath:        fsm.DoorOwnPath.In(v),
 		HSTS:           fsm.DoorHSTS.In(v),
 		Compress:       fsm.DoorCompress.In(v),
@@ -318,7 +319,7 @@ func validateSetting(key, value string) error {
 		checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon),
 		checkDriverSetting(key, canon), branding.Check(key, canon), mail.CheckSetting(key, canon),
 		checkACMESetting(key, canon), checkEdgeSetting(key, canon), checkDNSSetting(key, canon), checkConsoleSetting(key, canon),
-		checkDocumentHostsSetting(key, canon),
+		checkDocumentHostsSetting(key, canon), checkCertificateSetting(key, canon), checkURLHeaderSetting(key, canon),
 	); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
@@ -458,13 +459,30 @@ func ValidateApplicationIn(v fsm.View, a *fsm.Application) error {
 		}
 	}
 	for _, f := range slices.Concat(a.Request, a.Answer) {
-		name := strings.ToLower(f.Key)
-		if slices.Contains(reservedHeaders(), name) || slices.Contains([]string{"date", "set-cookie", "strict-transport-security"}, name) ||
-			strings.HasPrefix(name, "x-usher-") || strings.HasPrefix(name, "sec-websocket-") || strings.HasPrefix(name, "proxy-") {
+		if isManagedHeader(f.Key) {
 			return &fsm.Error{
 				Code: fsm.CodeInvalid, Message: fmt.Sprintf("header %s is reserved for HTTP or for usher and cannot be changed", f.Key),
 			}
 		}
+	}
+	return nil
+}
+
+// isManagedHeader reports whether HTTP or usher itself determines a header.
+func isManagedHeader(name string) bool {
+	name = strings.ToLower(name)
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+	return slices.Contains(append(reservedHeaders(), "date", "set-cookie", "strict-transport-security"), name) ||
+		slices.ContainsFunc([]string{"x-usher-", "sec-websocket-", "proxy-"}, hasPrefix)
+}
+
+func checkURLHeaderSetting(key, canon string) error {
+	switch {
+	case key != string(fsm.DoorURLHeader):
+	case strings.Trim(canon, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") != "":
+		return fmt.Errorf("%q is not the name of a header: give only the name, such as X-RSC-Request", canon)
+	case isManagedHeader(canon):
+		return fmt.Errorf("header %s is reserved for HTTP or for usher: choose another", canon)
 	}
 	return nil
 }

@@ -168,7 +168,7 @@ func inputOf(view fsm.View, days scheduleCache, now time.Time) input {
 		Queue:      fsm.SchedulerQueueLimit.In(view),
 		slotLimits: slotLimitsIn(view), Paused: paused, PausedAt: pausedAt,
 		Names: document.NamesIn(view), Files: fileInputOf(view),
-		Applications: view.Owners(), Wishes: view.EngineWishes(), Restart: view.Restart,
+		Applications: view.Owners(), Wishes: view.EngineWishes(), Shared: view.SharedEngines(), Restart: view.Restart,
 		OwnTasks: view.FeatureLevel() >= fsm.LevelSteadyRuns, ReloadsApp: func(t *fsm.Task) bool { return reloadsApp(view, t) },
 		Busy: map[string]bool{}, Claiming: map[fsm.Place]int{},
 	}

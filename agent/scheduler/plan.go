@@ -10,6 +10,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -47,6 +48,7 @@ type input struct {
 
 	Applications []*fsm.Application
 	Wishes       fsm.EngineWishes
+	Shared       []fsm.SharedEngine
 	Restart      func(peer.ID) *fsm.Restart // a node's planned restart, or nil; the function may be nil too
 	ReloadsApp   func(*fsm.Task) bool       // see reloadsApp; it may be nil
 	OwnTasks     bool                       // whether all nodes start their own tasks during a planned restart
@@ -176,10 +178,11 @@ func (p *planner) buildWorkers() {
 			}
 		}
 	}
+	shared := routes.Build(p.Shared, p.Nodes, func(id peer.ID) peer.Peer { return *cmp.Or(peers[id], &peer.Peer{}) })
 	for _, n := range p.Nodes {
 		w := placement.Worker{
 			ID: n.ID, Name: n.Name, Class: n.Class, State: n.State, Status: peer.StatusUnknown,
-			Tags: n.Tags, Programs: n.Programs, Slots: n.Slots,
+			Tags: n.Tags, Programs: n.Programs, Slots: n.Slots, Routes: shared,
 		}
 		if g := peers[n.ID]; g != nil {
 			w.Status, w.Load = g.Status, g.Load

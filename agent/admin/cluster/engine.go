@@ -92,6 +92,10 @@ func (h *handlers) showEngine(c *rest.Call, v fsm.View) (api.Engine, error) {
 		return api.Engine{}, err
 	}
 	s := h.Overview.State(v)
+	n, err = ownerOf(c, s, n)
+	if err != nil {
+		return api.Engine{}, err
+	}
 	if n.ID != s.Self && s.Alive(n.ID) {
 		ctx, cancel := context.WithTimeout(c.BoundedContext(), rest.PeerTimeout)
 		defer cancel()
@@ -101,11 +105,29 @@ func (h *handlers) showEngine(c *rest.Call, v fsm.View) (api.Engine, error) {
 	}
 	for _, e := range c.Caller.Scope.FilterNode(v, s.Node(n)).Engines {
 		if e.Name == c.Request.PathValue("engine") {
-			e.Runs = runsOn(c, v, n.ID, e.Name)
+			for _, route := range s.Routes().All(e.ID) {
+				e.Runs = append(e.Runs, runsOn(c, v, route.Node(), e.Name)...)
+			}
 			return e, nil
 		}
 	}
 	return api.Engine{}, rest.NotFound("node %s has no engine %q", n.Name, excerpt.Of(c.Request.PathValue("engine"), 64))
+}
+
+// ownerOf returns the owner of the engine in the request's path if that is shared, and otherwise the node that the path names. A shared
+// engine belongs to all of its nodes, so all must be in the caller's scope.
+func ownerOf(c *rest.Call, s overview.State, named *fsm.Node) (*fsm.Node, error) {
+	name := c.Request.PathValue("engine")
+	all := s.Routes()[name]
+	if len(all) == 0 {
+		return named, nil
+	}
+	for _, r := range all {
+		if !c.Caller.Scope.MatchesNode(s.View, r.Node.ID) {
+			return nil, rest.OutOfScope(c.Caller.Scope, "the shared engine "+name)
+		}
+	}
+	return all[0].Node, nil
 }
 
 func (h *handlers) drainEngine(c *rest.Call, in api.StateChange) (api.Engine, error) {
@@ -140,6 +162,9 @@ func (h *handlers) setEngine(c *rest.Call, cmd *fsm.SetEngine) (api.Engine, erro
 	if err != nil {
 		return api.Engine{}, err
 	}
+	if _, err := ownerOf(c, h.Overview.State(v), n); err != nil {
+		return api.Engine{}, err
+	}
 	cmd.ID, cmd.If = peer.MakeEngineID(n.ID, c.Request.PathValue("engine")), c.Condition.Match
 	if old := v.EngineWish(cmd.ID); cmd.Reason == "" && cmd.State == peer.StateDraining && old.State == cmd.State {
 		cmd.Reason = old.Reason
@@ -147,9 +172,14 @@ func (h *handlers) setEngine(c *rest.Call, cmd *fsm.SetEngine) (api.Engine, erro
 	if _, err := c.Propose(cmd); err != nil {
 		return api.Engine{}, err
 	}
-	shown := c.Caller.Scope.FilterNode(c.View, api.Node{Engines: h.Overview.State(c.View).Node(n).Engines})
+	s := h.Overview.State(c.View)
+	n, err = ownerOf(c, s, n)
+	if err != nil {
+		return api.Engine{}, err
+	}
+	shown := c.Caller.Scope.FilterNode(c.View, api.Node{Engines: s.Node(n).Engines})
 	for _, e := range shown.Engines {
-		if e.ID == cmd.ID {
+		if e.Name == cmd.ID.Name() {
 			return e, nil
 		}
 	}

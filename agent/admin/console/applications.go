@@ -138,7 +138,7 @@ func applicationDialog(v *request) (q *dialog, err error) {
 		Help: v.T("Host names, separated by commas. *.example.com matches all subdomains, and example.com/wiki/ only that path."),
 	}, field{
 		Name: "urls", Label: v.T("Engine URL"), Value: strings.Join(a.EngineURLs, ", "), Hint: "http://127.0.0.1:3000",
-		Help: v.T("Where the application listens on each node. Separate several URLs with commas."),
+		Help: v.T("Where the application listens on each node, or on a server without an agent. Separate several URLs with commas."),
 	})
 	q.Fields = slices.Concat(q.Fields, v.httpsFields(a), shortcuts, v.engineFields(a), v.headerFields(a))
 	return q, nil

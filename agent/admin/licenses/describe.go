@@ -206,7 +206,7 @@ func nodesOverLimit(s overview.State, limit int) []placement.EngineNode {
 			})
 		}
 	}
-	return placement.Surplus(nodes, limit)
+	return placement.Surplus(nodes, max(limit-s.View.SharedServers(), 0))
 }
 
 // Warnings describes the problems of the current license for an operator. Use of the license by another cluster is reported

@@ -9,6 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -83,14 +84,15 @@ type engineRules struct {
 	applications []*fsm.Application
 	owners       []*fsm.Application // includes the owner of closed engines
 	wishes       fsm.EngineWishes
+	shared       []fsm.SharedEngine
 }
 
 func engineRulesIn(v fsm.View) engineRules {
-	return engineRules{v.Applications(), v.Owners(), v.EngineWishes()}
+	return engineRules{v.Applications(), v.Owners(), v.EngineWishes(), v.SharedEngines()}
 }
 
 // enginesOf returns a node's engines, sorted by name: those stored in the state and those in its load report. For the local node it
-// uses the agent's own data instead of the report.
+// uses the agent's own data instead of the report. A shared engine appears only at its owner.
 func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 	out := make([]api.Engine, 0, len(n.Engines))
 	get := func(name string) *api.Engine {
@@ -116,6 +118,13 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 			fromReport(get(l.Name), l, s.Now.Time().Sub(p.Load.Received))
 		}
 	}
+	for _, shared := range rules.shared {
+		if s.Routes().IsSpare(n.ID, shared.Name) {
+			out = slices.DeleteFunc(out, func(e api.Engine) bool { return e.Name == shared.Name })
+		} else {
+			addRoutes(get(shared.Name), s.Routes())
+		}
+	}
 	for i := range out {
 		e := &out[i]
 		e.Documents = fsm.OwnerOf(rules.applications, e.Name).DocumentKeys(e.Documents)
@@ -124,8 +133,25 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 		}
 		wish := rules.wishes.Of(e.ID)
 		e.State, e.StateReason, e.Weight, e.Row = wish.State, wish.Reason, wish.Weight, rest.RowOf(wish.Meta)
+		if slices.ContainsFunc(rules.shared, func(shared fsm.SharedEngine) bool { return shared.Name == e.Name && shared.Unlicensed }) {
+			e.State, e.StateReason = peer.StateDraining, fsm.ReasonLicense
+		}
 	}
 	return out
+}
+
+// addRoutes completes the entry of a shared engine at its owner with what the other nodes report.
+func addRoutes(e *api.Engine, all routes.Table) {
+	own := peer.EngineLoad{Name: e.Name, Sessions: e.Sessions, InFlight: e.InFlight, Documents: e.Documents, Usage: all[e.Name][0].Load.Usage}
+	total := all.AddOthers(e.Node.ID, own)
+	e.Sessions, e.InFlight, e.Documents, e.Usage = total.Sessions, total.InFlight, rest.NonNil(total.Documents), api.UsageOf(total.Usage)
+	e.Shared, e.NodeState = true, peer.StateActive // No node's state applies to it.
+	for _, r := range all[e.Name] {
+		if r.Works() && !r.Gone() {
+			e.ReachedBy = append(e.ReachedBy, api.Ref{ID: r.Node.ID, Name: r.Node.Name})
+		}
+	}
+	slices.SortFunc(e.ReachedBy, rest.ByName)
 }
 
 // newEngine returns what the state says about an engine. owner is nil for the default application.

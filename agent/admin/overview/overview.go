@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/stats"
+	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -103,6 +104,7 @@ type clusterLists struct {
 	members  func() []*fsm.Node // in the state's order
 	Nodes    func() []api.Node  // sorted by name
 	Counts   func() api.Counts
+	Routes   func() routes.Table
 	warnings func() []api.Warning
 
 	newUsers  func() api.NewUsers
@@ -113,6 +115,9 @@ func newClusterLists(s State) *clusterLists {
 	l := new(clusterLists)
 	s.clusterLists = l
 	l.members = sync.OnceValue(s.View.Nodes)
+	l.Routes = sync.OnceValue(func() routes.Table {
+		return routes.Build(s.View.SharedEngines(), s.members(), func(id peer.ID) peer.Peer { return *s.Peers.Of(id) })
+	})
 	l.Nodes = sync.OnceValue(func() []api.Node { return BuildNodes(s) })
 	l.Counts = sync.OnceValue(func() api.Counts { return countsOf(s) })
 	l.warnings = sync.OnceValue(s.collectWarnings)

@@ -372,29 +372,31 @@ func engineWarnings(n api.Node, load peer.Load) []api.Warning {
 	var out []api.Warning
 	for _, e := range n.Engines {
 		object := api.WarningObject{Kind: "engine", Name: n.Name + "/" + e.Name}
+		what, drain := "engine "+e.Name+" on node "+n.Name, "usher node drain "+n.Name+" --engine "+e.Name
+		if e.Shared { // The warning must stay the same if the owner changes.
+			object.Name, what, drain = e.Name, "engine "+e.Name, "usher node drain --engine "+e.Name
+		}
 		reported, _ := load.Engine(e.Name)
 		if e.Health == peer.Healthy && reported.Usage.Failures == peer.FailuresConfirmed {
 			out = append(out, NewWarning(api.WarnEngineFailing, object,
-				fmt.Sprintf("engine %s on node %s passes its health probe, but responds to most new users with 404, 410, 429 or 5xx",
-					e.Name, n.Name),
-				"check the engine's log; to keep new users away, run usher node drain "+n.Name+" --engine "+e.Name))
+				what+" passes its health probe, but responds to most new users with 404, 410, 429 or 5xx",
+				"check the engine's log; to keep new users away, run "+drain))
 		}
 		// Only a person can tell a hung engine from one that is computing.
-		ifHung := "; if it is hung, move its users with usher node drain " + n.Name + " --engine " + e.Name + " --move"
+		ifHung := "; if it is hung, move its users with " + drain + " --move"
 		switch {
 		case e.Health == peer.Dead || e.Health == peer.Unhealthy:
 			next := "usher node show " + n.Name + " shows the result of the last health probe"
 			if reported.Busy {
 				next += ifHung
 			}
-			out = append(out, NewWarning(api.WarnEngineUnhealthy, object, fmt.Sprintf("engine %s on node %s is %s", e.Name, n.Name, e.Health), next))
+			out = append(out, NewWarning(api.WarnEngineUnhealthy, object, what+" is "+string(e.Health), next))
 		case reported.Usage.Lasting:
 			cause, next := saturationText(reported.Usage.Signal)
 			if reported.Usage.Signal == peer.SignalProbe {
 				next += ifHung
 			}
-			out = append(out, NewWarning(api.WarnEngineSaturated, object,
-				fmt.Sprintf("engine %s on node %s is saturated: %s", e.Name, n.Name, cause), next))
+			out = append(out, NewWarning(api.WarnEngineSaturated, object, what+" is saturated: "+cause, next))
 		}
 	}
 	return out

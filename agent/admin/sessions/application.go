@@ -3,8 +3,11 @@ package sessions
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/access"
@@ -13,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/assertion"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -113,13 +117,30 @@ func (h *handlers) application(c *rest.Call, v fsm.View, name string) (api.Appli
 	a, err := applicationIn(v, name)
 	if err == nil {
 		row := v.Application(name)
-		a.HostProblems = append(h.HostProblems(v, row), h.portProblems(c, v, row)...)
+		a.HostProblems = slices.Concat(h.HostProblems(v, row), h.portProblems(c, v, row), variableProblems(row))
+		if w := tiedWarning(v, row); w != nil {
+			a.HostProblems = append(a.HostProblems, w.String())
+		}
 		a.NeedsHTTPS = h.needsHTTPS(v, row)
 		if why := grant.NobodyGranted(v, row); why != "" {
 			a.HostProblems = append(a.HostProblems, why+"; "+access.GrantAdvice(v, row))
 		}
 	}
 	return a, err
+}
+
+// proxyVariable matches a variable of nginx, or a sample fetch of HAProxy.
+var proxyVariable = regexp.MustCompile(`\$\{?[a-z][a-z0-9_]*\}?|%\[[^\]]+\]`)
+
+// variableProblems describes the headers whose values seem to be copied from another proxy's configuration.
+func variableProblems(a *fsm.Application) (out []string) {
+	for _, h := range slices.Concat(a.Request, a.Answer) {
+		if variable := proxyVariable.FindString(h.Value); variable != "" {
+			out = append(out, fmt.Sprintf("header %s is sent with the text %s, because usher has no variables; engines get the host, scheme "+
+				"and client in X-Forwarded-*, and the whole URL with --setting %s=NAME", h.Key, variable, fsm.DoorURLHeader))
+		}
+	}
+	return out
 }
 
 func showAssertedUser(c *rest.Call, v fsm.View) (api.AssertedUser, error) {
@@ -160,14 +181,21 @@ func applicationIn(v fsm.View, name string) (api.Application, error) {
 func applicationOf(v fsm.View, a *fsm.Application) api.Application {
 	out := api.Application{
 		Row: rest.RowOf(a.Meta), Name: a.Name, By: a.By, At: a.At.Time(), EngineIDs: []peer.EngineID{},
-		ApplicationSpec: ApplicationSpec(a),
+		ApplicationSpec: ApplicationSpec(a), EngineNames: a.EngineNames,
 	}
-	all := v.Owners()
-	for _, n := range v.Nodes() {
-		for _, engine := range n.Engines {
-			if owner := fsm.OwnerOf(all, engine); owner != nil && owner.Name == a.Name {
-				out.EngineIDs = append(out.EngineIDs, peer.MakeEngineID(n.ID, engine))
+	all, nodes := v.Owners(), v.Nodes()
+	for _, n := range nodes {
+		for _, name := range n.Engines {
+			if owner := fsm.OwnerOf(all, name); owner != nil && owner.Name == a.Name && !a.Shares(name) {
+				out.EngineIDs = append(out.EngineIDs, peer.MakeEngineID(n.ID, name))
 			}
+		}
+	}
+	// The response must not change with gossip, so a shared engine is listed under the first of its nodes instead of its owner.
+	first := slices.IndexFunc(nodes, a.Selects)
+	for _, name := range a.EngineNames {
+		if first >= 0 && a.Shares(name) {
+			out.EngineIDs = append(out.EngineIDs, peer.MakeEngineID(nodes[first].ID, name))
 		}
 	}
 	return out
@@ -184,11 +212,13 @@ func ApplicationSpec(a *fsm.Application) api.ApplicationSpec {
 
 // ApplicationRow is the reverse of ApplicationSpec.
 func ApplicationRow(name string, in api.ApplicationSpec) fsm.Application {
-	return fsm.Application{
+	row := fsm.Application{
 		Name: name, Hosts: in.Hosts, Engines: in.Engines, Maintenance: in.Maintenance, Seats: in.Seats,
 		Request: rest.PairsOf(in.RequestHeaders), Answer: rest.PairsOf(in.AnswerHeaders), Settings: rest.PairsOf(in.Settings),
 		EngineURLs: in.EngineURLs, EngineNodes: in.EngineNodes, EngineTags: in.EngineTags,
 	}
+	row.SharedURLs = engine.SharedURLs(&row)
+	return row
 }
 
 func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.Application, error) {

@@ -119,6 +119,7 @@ func sessionPage(q sessionQuery, out api.List[api.Session]) api.List[api.Session
 	if out.Next != "" && len(out.Items) > 0 {
 		out.Next = rest.CursorOf(rest.SortKey(q.FindRequest, sessionFinder(), out.Items[len(out.Items)-1]))
 	}
+	out.Items = mergeRoutes(out.Items)
 	return out
 }
 
@@ -156,6 +157,7 @@ func (h *handlers) queryNodes(c *rest.Call, v fsm.View, a *sessionResults, q ses
 
 // nameNodes adds node names and the application to a session. It hides nodes that are outside the caller's scope.
 func nameNodes(c *rest.Call, v fsm.View, s *api.Session, node api.Ref, applications []*fsm.Application) {
+	s.Shared = fsm.OwnerOf(applications, s.Engine.Name()).Shares(s.Engine.Name())
 	s.Node, s.Application = node, access.ApplicationName(fsm.OwnerOf(applications, s.Engine.Name()))
 	if d := s.Door; d != nil {
 		s.Door = nil

@@ -129,7 +129,7 @@ func engineThreats(after fsm.View, a *fsm.Application) (all []threat) {
 	for _, n := range after.Nodes() {
 		for _, name := range a.EngineNames {
 			stays := next.EngineURL(name) == a.EngineURL(name) && next.Selects(n)
-			if id := peer.MakeEngineID(n.ID, name); !stays && slices.Contains(n.Engines, name) {
+			if id := peer.MakeEngineID(n.ID, name); !stays && (a.Shares(name) || slices.Contains(n.Engines, name)) {
 				all = append(all, threat{func(s api.Session) bool { return s.Engine == id }, true})
 			}
 		}

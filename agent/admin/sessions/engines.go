@@ -44,6 +44,9 @@ func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out Engine
 		old := before.Application(a.Name)
 		return len(a.EngineURLs) == 0 || a.DefinesSameEngines(old) && sameNodes(before, after, old, a)
 	})
+	if err := checkSharedNames(c, r.Overview.State(before), after); err != nil {
+		return out, err
+	}
 	var gaining []string
 	for _, t := range r.tryAll(c, before, after, changed) {
 		if t.refusal != "" {
@@ -53,7 +56,9 @@ func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out Engine
 			return out, rest.Invalid(fmt.Sprintf("node %s would have %d engines, but a node can have at most %d", t.node.Name, n, fsm.MaxEngines),
 				"nothing was changed; select other nodes with --node or --tag")
 		}
-		if out.Checks = append(out.Checks, t.checks...); len(t.checks) > 0 && t.node.State == peer.StateActive && !t.node.Serves() {
+		out.Checks = append(out.Checks, t.checks...)
+		getsOwnEngine := slices.ContainsFunc(t.checks, func(check api.EngineCheck) bool { return !after.IsShared(check.Engine.Name()) })
+		if getsOwnEngine && t.node.State == peer.StateActive && !t.node.Serves() {
 			gaining = append(gaining, t.node.Name)
 		}
 	}
@@ -63,7 +68,7 @@ func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out Engine
 				"nothing was changed; start the engine or correct the request, or repeat it with ?accept=engine_unreachable"))
 		}
 	}
-	if why := exceedsLicense(before.NodeLimit(fsm.StampOf(c.Now())), before.ServingNodes(), gaining); why != "" {
+	if why := exceedsLicense(before.NodeLimit(fsm.StampOf(c.Now())), after.ServingNodes(), gaining); why != "" {
 		out.Doubts = append(out.Doubts, rest.NewProblem(http.StatusConflict, api.CodeExceedsLicense, why,
 			"nothing was changed; select fewer nodes, or repeat the request with ?accept=exceeds_license"))
 	}

@@ -119,7 +119,9 @@ func (h *handlers) listSessions(c *rest.Call, v fsm.View, w rest.FindRequest) (a
 		if err != nil {
 			return api.List[api.Session]{}, err
 		}
-		nodes = []peer.ID{n.ID}
+		if !v.IsShared(q.Engine) { // Any node stands for all routes to a shared engine.
+			nodes = []peer.ID{n.ID}
+		}
 	}
 	out, err := h.gatherOrSoon(c, v, nodes, q)
 	if err != nil {
@@ -190,7 +192,7 @@ func (h *handlers) closeSession(c *rest.Call, _ api.Nothing) (api.Nothing, error
 	closed := b.CloseSession(id)
 	var mu sync.Mutex
 	var missing []api.Ref
-	if !closed {
+	if mayHaveCopies := v.SharedServers() > 0; !closed || mayHaveCopies {
 		others := slices.DeleteFunc(h.Overview.State(v).SessionNodes(), func(n peer.ID) bool { return n == c.Self() })
 		fanout.Each(c.BoundedContext(), rest.RefsOf(v, others), func(ctx context.Context, n api.Ref) {
 			ok, err := c.Peers().CloseSession(ctx, n.ID, id)
@@ -286,15 +288,20 @@ func engineName(v fsm.View, id peer.EngineID) string {
 	return rest.RefOf(v, id.Node()).Name + "/" + id.Name()
 }
 
-// enginesNamed returns the engines that NODE or NODE/ENGINE refers to.
+// enginesNamed returns the engines that NODE, NODE/ENGINE or the name of a shared engine refers to.
 func enginesNamed(v fsm.View, name string) ([]peer.EngineID, error) {
 	node, engine, one := strings.Cut(name, "/")
 	n, err := rest.FindNode(v, node)
+	if err != nil && v.IsShared(name) {
+		return []peer.EngineID{peer.MakeEngineID(v.Nodes()[0].ID, name)}, nil
+	}
 	if err != nil {
 		return nil, err
 	}
 	there := strings.Join(n.Engines, ", ")
 	switch {
+	case v.IsShared(engine):
+		return []peer.EngineID{peer.MakeEngineID(n.ID, engine)}, nil
 	case len(n.Engines) == 0:
 		return nil, rest.Invalid("node "+n.Name+" has no engine", "choose another node")
 	case one && !slices.Contains(n.Engines, engine):

@@ -14,6 +14,11 @@ func Engines(v fsm.View) []string {
 	for _, n := range v.Nodes() {
 		out = append(out, n.Engines...)
 	}
+	for _, e := range v.SharedEngines() {
+		if slices.ContainsFunc(v.Nodes(), e.Application.Selects) {
+			out = append(out, e.Name)
+		}
+	}
 	slices.Sort(out)
 	return slices.Compact(out)
 }

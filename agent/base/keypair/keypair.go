@@ -109,6 +109,24 @@ func blocks(certFile, keyFile []byte) (certs, keys []*pem.Block, err error) {
 	return certs, keys, nil
 }
 
+// Certificates returns the certificates in a PEM file, or in a DER file as Windows exports it.
+func Certificates(file []byte) ([]*x509.Certificate, error) {
+	if certs, err := x509.ParseCertificates(file); err == nil && len(certs) > 0 {
+		return certs, nil
+	}
+	all, _ := decode(file) // A file that is not text has no certificate.
+	var der []byte
+	for _, b := range all {
+		if b.Type == "CERTIFICATE" {
+			der = append(der, b.Bytes...)
+		}
+	}
+	if len(der) == 0 {
+		return nil, errors.New("the file contains no certificate in PEM or DER format")
+	}
+	return x509.ParseCertificates(der)
+}
+
 func isKey(b *pem.Block) bool { return strings.HasSuffix(b.Type, "PRIVATE KEY") }
 
 // decode returns the PEM blocks of a file in any encoding that Windows editors use.

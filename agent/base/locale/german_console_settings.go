@@ -204,7 +204,9 @@ func germanConsoleSettings() map[string]string {
 		"Terms":                                                                                           "Bedingungen",
 		"The application was saved, but the terms were not accepted":                                      "Die Anwendung wurde gespeichert, aber die Bedingungen wurden nicht akzeptiert",
 		"This is not a valid settings file: %s.":                                                          "Dies ist keine gültige Einstellungsdatei: %s.",
-		"Where the application listens on each node. Separate several URLs with commas.": "Wo die Anwendung auf jedem Knoten erreichbar ist. Trennen Sie mehrere URLs durch Kommas.",
+		"Where the application listens on each node, or on a server without an agent. Separate several URLs with commas.": "Wo die Anwendung auf jedem Knoten oder auf einem Server ohne Agent erreichbar ist. Trennen Sie mehrere URLs durch Kommas.",
+
+		"Reached through":        "Erreichbar über",
 		"all other hosts":        "alle übrigen Hosts",
 		"defined by the cluster": "vom Cluster definiert",
 		"from the node's file":   "aus der Datei des Knotens",

@@ -42,11 +42,20 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 	var nodes []placement.EngineNode
 	now, tasks, rules := a.Now(), a.taskDuties(view), view.Rules()
 	a.probeUnreachable(ctx, view)
+	shared := view.SharedEngines()
+	isShared := func(name string) bool {
+		return slices.ContainsFunc(shared, func(e fsm.SharedEngine) bool { return e.Name == name })
+	}
 	for _, n := range view.Nodes() {
-		if len(n.Engines) == 0 {
+		// A node whose engines have just become shared still lists them, but must not count beside them.
+		if !slices.ContainsFunc(n.Engines, func(name string) bool { return !isShared(name) }) {
 			continue
 		}
 		p := a.nodes.Peer(n.ID)
+		// Shared engines say nothing about the node, and no drain waits for their sessions.
+		p.Load.Engines = slices.DeleteFunc(slices.Clone(p.Load.Engines), func(e peer.EngineLoad) bool {
+			return isShared(e.Name)
+		})
 		node := engineNodeOf(n, p, a.started, now)
 		if since, ok := a.refusingSince[n.ID]; ok && now.Sub(since) >= refusesFor {
 			node.Lost = true
@@ -66,8 +75,8 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 		node.Traits = placement.TraitsOf(n, rules)
 		nodes = append(nodes, node)
 	}
-	change, ok := nextStandbyChange(nodes, view.NodeLimit(fsm.StampOf(a.store.Now())), fsm.LicenseAutoReturn.In(view),
-		func(id peer.ID) bool { return a.responds(ctx, id) })
+	limit := placement.RemainingLimit(view.NodeLimit(fsm.StampOf(a.store.Now())), view.SharedServers())
+	change, ok := nextStandbyChange(nodes, limit, fsm.LicenseAutoReturn.In(view), func(id peer.ID) bool { return a.responds(ctx, id) })
 	if !ok {
 		a.warnOfVacancy(nodes)
 		return false, nil

@@ -126,6 +126,9 @@ func (r *Restarter) finish(ctx context.Context, v fsm.View, planned *fsm.Restart
 		return
 	}
 	for _, e := range r.Engines() {
+		if e.Config().Shared { // It has not restarted, and one dead server would block the restarts of all nodes.
+			continue
+		}
 		health, _ := e.Health()
 		if health != peer.Healthy && v.EngineWish(peer.MakeEngineID(r.Self, e.Name())).State == peer.StateActive {
 			return

@@ -3,7 +3,8 @@
 //	session ID or client key ──► trace: engine, opening, last use, open or expired
 //	user, or issued key ──► link ──┘
 //
-// A trace grants nothing and holds no seat. Only a session's owner keeps it, in memory and in a private file.
+// A trace grants nothing and holds no seat. The session's owner keeps it, in memory and in a private file. If the engine is
+// shared, a Copier also sends it to the other nodes that forward to that engine.
 package affinity
 
 import (
@@ -52,6 +53,7 @@ type Trace struct {
 	Used    time.Time // by Config.Now
 	Open    bool      // the session has not ended
 	Worth   Worth
+	Copy    bool // set only in the result of Find: another node has written the trace since this agent started
 }
 
 // Lives says for how long after their last use the traces of an engine apply.
@@ -65,7 +67,8 @@ type Lives struct {
 type Config struct {
 	File
 	Lives     func(engine string) Lives
-	Now, Wall func() time.Time // Now is a monotonic clock
+	Changed   func(name Name, engine string) // if set, it is called under a lock when this node changes or deletes an entry
+	Now, Wall func() time.Time               // Now is a monotonic clock
 	Log       zerolog.Logger
 }
 
@@ -83,6 +86,7 @@ type entry struct {
 	opened, used int64
 	open         bool
 	worth        Worth
+	copied       bool // see Trace.Copy
 }
 
 func (e *entry) isLink() bool { return e.session != [16]byte{} }
@@ -136,10 +140,10 @@ func (s *Store) Find(name Name) (Trace, bool) {
 		return Trace{}, false
 	}
 	if e.isLink() && now-e.used > int64(pruneEvery) {
-		e.used = now
+		e.used, e.copied = now, false
 		s.set(name, e)
 	}
-	return Trace{to.engine.Value(), e.session, to.opened, time.Unix(0, to.used), to.open, to.worth}, true
+	return Trace{to.engine.Value(), e.session, to.opened, time.Unix(0, to.used), to.open, to.worth, to.copied}, true
 }
 
 // resolve returns e, or the trace that it links to, as it applies now. It returns false for the zero entry.
@@ -159,18 +163,34 @@ func (s *Store) resolve(e entry, now int64, livesOf func(string) Lives) (entry, 
 	return s.resolve(to, now, livesOf)
 }
 
-// Delete removes a trace. The links to it then lead nowhere.
-func (s *Store) Delete(name Name) {
+// Delete removes a trace if it names the given engine, or any engine if that is "". The links to it then lead nowhere.
+func (s *Store) Delete(name Name, engine string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, ok := s.entries[name]; ok {
+	if e, ok := s.entries[name]; ok && (engine == "" || e.engine.Value() == engine) {
 		s.set(name, entry{})
 	}
 }
 
-// set stores an entry, or deletes it if it is zero.
+// set is like write, and also reports the change.
 func (s *Store) set(name Name, e entry) {
-	if s.entries[name] = e; e == (entry{}) {
+	old := s.entries[name]
+	s.write(name, e)
+	if s.cfg.Changed == nil {
+		return
+	}
+	if old != (entry{}) && old.engine != e.engine {
+		s.cfg.Changed(name, old.engine.Value())
+	}
+	if e != (entry{}) {
+		s.cfg.Changed(name, e.engine.Value())
+	}
+}
+
+// write stores an entry, or deletes it if it is zero.
+func (s *Store) write(name Name, e entry) {
+	s.entries[name] = e
+	if e == (entry{}) {
 		delete(s.entries, name)
 	}
 	s.record(name, e)
@@ -183,13 +203,14 @@ func (s *Store) Len() int {
 	return len(s.entries)
 }
 
-// Expired returns the number of traces of ended sessions that still apply, except for sessions with a single request.
-func (s *Store) Expired() (n int) {
+// Expired returns the number of traces of ended sessions that still apply, except for sessions with a single request, and those on
+// the engines that skip selects.
+func (s *Store) Expired(skip func(engine string) bool) (n int) {
 	now, lives := s.cfg.Now().UnixNano(), s.cachedLives()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range s.entries {
-		if e.isLink() || e.worth == UsedOnce {
+		if e.isLink() || e.worth == UsedOnce || skip(e.engine.Value()) {
 			continue
 		}
 		if is, ok := s.resolve(e, now, lives); ok && !is.open {
@@ -254,6 +275,6 @@ func (s *Store) evict(n int) {
 	}
 	slices.SortFunc(all, func(a, b victim) int { return cmp.Or(cmp.Compare(a.worth, b.worth), cmp.Compare(a.used, b.used)) })
 	for _, v := range all[:min(n, len(all))] {
-		s.set(v.name, entry{})
+		s.write(v.name, entry{})
 	}
 }

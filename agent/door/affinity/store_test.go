@@ -76,7 +76,7 @@ func TestRestartedStoreHasWhatWasSaved(t *testing.T) {
 		for range 3 * spareRecords {
 			switch n := rng.IntN(100); rng.IntN(8) {
 			case 0:
-				m.Delete(OfSession(idOf(n)))
+				m.Delete(OfSession(idOf(n)), "")
 			case 1:
 				m.Link(OfSession(idOf(n)), idOf(rng.IntN(100)), "other", Used)
 			case 2:

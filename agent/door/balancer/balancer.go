@@ -72,6 +72,8 @@ type Peers interface {
 	Reach(peer.ID) (peers.Reachability, peer.ID)
 	Check(peer.ID) <-chan struct{}
 	IsLost(dir *peers.Directory, node peer.ID) bool
+	Avoids(dir *peers.Directory, node peer.ID) bool
+	Route(dir *peers.Directory, e peer.EngineID) peer.EngineID
 	Expired(dir *peers.Directory, node peer.ID, h peers.Hold) bool
 	Lapsed(dir *peers.Directory, node peer.ID, h peers.Hold) bool
 	Absence(peer.ID) (d time.Duration, known bool)
@@ -197,7 +199,10 @@ func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Proble
 	home := lb.restrictToHome(&w)
 	if lb.takesBack(w) {
 		lb.cfg.OnPlace("returned")
-		b.Engine, b.Trace = w.Former.Engine, cmp.Or(w.Former.Trace, session.TraceExpired)
+		b.Engine = w.Former.Engine
+		if !w.Former.Unproven {
+			b.Trace = cmp.Or(w.Former.Trace, session.TraceExpired)
+		}
 		return b, nil
 	}
 	// A document that has a home node leaves no choice between nodes.
@@ -231,8 +236,11 @@ func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Proble
 // engineOfKey asks the owner first.
 func (lb *Balancer) engineOfKey(ctx context.Context, w Request, cs []placement.Candidate) peer.EngineID {
 	placement.Rendezvous(w.Session[:], cs)
-	cs = replacementsLast(lb.cfg.Directory(), cs)
-	if i := slices.IndexFunc(cs, func(c placement.Candidate) bool { return c.Engine == w.Prefer }); i > 0 {
+	dir := lb.cfg.Directory()
+	cs = replacementsLast(dir, cs)
+	i := slices.IndexFunc(cs, func(c placement.Candidate) bool { return dir.Routes.Same(c.Engine, w.Prefer) })
+	if i >= 0 {
+		cs[i].Engine = w.Prefer // A guest must take the same route as its host, whose seat it shares.
 		cs = slices.Concat(cs[i:i+1], cs[:i], cs[i+1:])
 	}
 	for _, c := range cs[:len(cs)-1] {

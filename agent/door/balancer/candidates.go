@@ -154,6 +154,11 @@ func (lb *Balancer) Engines(dir *peers.Directory, set Application, document stri
 	cs := slices.Clone(dir.Engines)
 	for i := range cs {
 		c := &cs[i]
+		if c.Shared { // This door may know sooner than gossip that the owner is lost.
+			since := c.Since
+			*c = dir.Shared[lb.cfg.Peers.Route(dir, c.Engine)]
+			c.Since = since
+		}
 		place := set.OfEngine(c.Engine.Name())
 		// The lower of the application's and the engine's limit applies. For both, 0 means no limit.
 		if most := place.MaxSessionsPerEngine; most > 0 && (c.MaxSessions == 0 || most < c.MaxSessions) {

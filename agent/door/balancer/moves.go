@@ -1,6 +1,7 @@
 package balancer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -154,9 +155,15 @@ func (lb *Balancer) ChooseMove(ctx context.Context, w Request, from peer.EngineI
 	if dir == nil {
 		return "", errors.New("this node does not know the cluster yet")
 	}
+	// The candidates name a shared engine by its owner.
+	owned := func(e peer.EngineID) peer.EngineID { return cmp.Or(dir.Routes.Owner(e.Name()), e) }
+	from, among = owned(from), slices.Clone(among)
+	for i, e := range among {
+		among[i] = owned(e)
+	}
 	for _, e := range dir.Engines {
 		if e.Engine == from || len(among) > 0 && !slices.Contains(among, e.Engine) {
-			w.Exclude = append(w.Exclude, e.Engine)
+			w.Exclude = append(w.Exclude, dir.Routes.All(e.Engine)...)
 		}
 	}
 	if home := lb.restrictToHome(&w); home != nil {

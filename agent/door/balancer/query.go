@@ -171,8 +171,9 @@ func (lb *Balancer) refusesKey(ctx context.Context, w Request, e peer.EngineID) 
 
 // HasEnded reports whether a remote owner says that a session has ended.
 func (lb *Balancer) HasEnded(ctx context.Context, b Binding) bool {
-	node := b.Engine.Node()
-	if dir := lb.cfg.Directory(); !dir.HasTraces() || node == lb.cfg.Self || lb.cfg.Peers.IsLost(dir, node) {
+	dir := lb.cfg.Directory()
+	node := lb.cfg.Peers.Route(dir, b.Engine).Node()
+	if !dir.HasTraces() || node == lb.cfg.Self || lb.cfg.Peers.IsLost(dir, node) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
@@ -252,6 +253,9 @@ func (lb *Balancer) serveQuery(from peer.ID, q Query) (queryResponse, error) {
 func (lb *Balancer) ownLoad(name string) placement.Load {
 	if dir := lb.cfg.Directory(); dir != nil {
 		id := peer.MakeEngineID(lb.cfg.Self, name)
+		if c, shared := dir.Shared[id]; shared {
+			return c.Load
+		}
 		for _, c := range dir.Engines {
 			if c.Engine == id {
 				return c.Load

@@ -21,7 +21,10 @@ type Ranking struct {
 // The first node comes from a real placement, so that strategies take turns and a burst is spread. The directory must be known.
 func (lb *Balancer) Rank(ctx context.Context, app Application, r FilterRequest, nodes []peer.ID) Ranking {
 	w := Request{Open: session.OpenNew, Filter: r, App: app}
-	w.App.Has = func(e peer.EngineID) bool { return app.Has(e) && slices.Contains(nodes, e.Node()) }
+	shared := lb.cfg.Directory().Routes // A node does not run the engines to which it only forwards.
+	w.App.Has = func(e peer.EngineID) bool {
+		return app.Has(e) && !shared.Has(e.Name()) && slices.Contains(nodes, e.Node())
+	}
 	_, _ = rand.Read(w.Session[:]) // never fails
 	all := lb.Engines(lb.cfg.Directory(), app, r.Document)
 	all = slices.DeleteFunc(all, func(c placement.Candidate) bool { return !w.App.Has(c.Engine) })

@@ -43,6 +43,8 @@ type Former struct {
 	// Yields means that a saturated or failing engine does not get the session. It is for a name that many people may share.
 	Yields bool
 	Trace  session.TraceState // session.TraceReplaced, or empty
+	// Unproven means that only the client names the engine. The session is then subject to its limit and its drain, like any new one.
+	Unproven bool
 }
 
 // FormerOf returns the engine of a trace if it would take the user back. f may be nil.
@@ -62,7 +64,7 @@ func (lb *Balancer) takesBack(w Request) bool {
 	}
 	cs := slices.DeleteFunc(append(lb.Engines(dir, w.App, w.Filter.Document), dir.Unreported...), func(c placement.Candidate) bool {
 		overloaded := c.Load.Usage.Saturated || c.Load.Usage.Failures == peer.FailuresConfirmed
-		return c.Engine != e || w.Former.Yields && overloaded
+		return !dir.Routes.Same(c.Engine, e) || w.Former.Yields && overloaded
 	})
 	if len(cs) > 0 && lb.cfg.Rules != nil && w.Former.Trace != session.TraceReplaced { // Rules do not move an open session.
 		cs, _ = lb.cfg.Rules.Narrow(w.Filter, cs)
@@ -74,8 +76,20 @@ func (lb *Balancer) takesBack(w Request) bool {
 // of every owner that does not respond, because that owner may have a later one.
 func (lb *Balancer) Find(ctx context.Context, s Search) (*session.Found, *page.Problem) {
 	s.began = lb.cfg.Now()
+	all, pr := lb.gather(ctx, s)
+	if pr != nil {
+		return nil, pr
+	}
+	dir := lb.cfg.Directory()
+	if len(all) == 0 {
+		all = lb.askAvoided(ctx, dir, s)
+	}
+	return s.choose(dir, all), nil
+}
+
+// gather returns the traces that the owners report.
+func (lb *Balancer) gather(ctx context.Context, s Search) (all []*session.Found, _ *page.Problem) {
 	answered := map[peer.ID]bool{}
-	var best *session.Found
 	for {
 		dir := lb.cfg.Directory()
 		if dir == nil {
@@ -84,14 +98,14 @@ func (lb *Balancer) Find(ctx context.Context, s Search) (*session.Found, *page.P
 		missing := lb.owners(dir, s, answered)
 		switch {
 		case len(missing) == 0:
-			return best, nil
+			return all, nil
 		case s.Hold != nil && lb.cfg.Now().Sub(s.began) > s.Limit:
 			return nil, page.OwnerUnreachable
 		}
-		best = lb.askOwners(ctx, dir, s, missing, answered, best)
+		all = lb.askOwners(ctx, dir, s, missing, answered, all)
 		missing = slices.DeleteFunc(missing, func(node peer.ID) bool { return answered[node] })
-		if len(missing) == 0 || s.Hold == nil || best != nil && best.Open {
-			return best, nil
+		if len(missing) == 0 || !s.needsMore(dir, all) {
+			return all, nil
 		}
 		for _, node := range missing {
 			if !dir.Departed(node) {
@@ -115,20 +129,24 @@ func (lb *Balancer) owners(dir *peers.Directory, s Search, answered map[peer.ID]
 		for i := range cs {
 			e, node := cs[i].Engine, cs[i].Engine.Node()
 			switch {
-			case answered[node], !s.App.Has(e), slices.Contains(s.Exclude, e), s.Only != nil && !s.Only(node):
+			case !s.App.Has(e), slices.Contains(s.Exclude, e):
+			case cs[i].Shared:
+				out = append(out, lb.keepers(dir, s, dir.Routes[e.Name()], answered)...)
+			case answered[node], s.Only != nil && !s.Only(node):
 			case s.Hold == nil && lb.cfg.Peers.IsLost(dir, node), s.Hold != nil && lb.cfg.Peers.Lapsed(dir, node, s.Hold(e)):
-			case len(out) == 0 || out[len(out)-1] != node: // the engines of a node are adjacent
+			default:
 				out = append(out, node)
 			}
 		}
 	}
-	return out
+	slices.Sort(out)
+	return slices.Compact(out)
 }
 
-// askOwners queries nodes once, and adds those that respond to answered. It returns the latest of their traces and best.
+// askOwners queries nodes once, and adds those that respond to answered. It appends their traces to all.
 func (lb *Balancer) askOwners(
-	ctx context.Context, dir *peers.Directory, s Search, nodes []peer.ID, answered map[peer.ID]bool, best *session.Found,
-) *session.Found {
+	ctx context.Context, dir *peers.Directory, s Search, nodes []peer.ID, answered map[peer.ID]bool, all []*session.Found,
+) []*session.Found {
 	type reply struct {
 		node  peer.ID
 		found *session.Found
@@ -153,27 +171,47 @@ func (lb *Balancer) askOwners(
 	}
 	grace := time.NewTimer(searchGrace * s.App.Place.AskTimeout)
 	defer grace.Stop()
-	for late := false; asked > 0 && (!late || s.Hold != nil && (best == nil || !best.Open)); {
+	for late := false; asked > 0 && (!late || s.needsMore(dir, all)); {
 		select {
 		case r := <-got:
 			if asked--; r.err != nil || s.awaitsStart(r.found, lb.cfg.Now()) {
 				continue
 			}
-			if answered[r.node] = true; s.mayFollow(dir, r.found) {
-				best = latest(best, r.found, s.Hold == nil)
+			answered[r.node] = true
+			if r.found != nil {
+				all = append(all, r.found)
 			}
 		case <-grace.C:
 			late = true
 		case <-ctx.Done():
-			return best
+			return all
+		}
+	}
+	return all
+}
+
+// needsMore reports whether the search must wait for further owners, given the traces so far.
+func (s *Search) needsMore(dir *peers.Directory, all []*session.Found) bool {
+	best := s.choose(dir, all)
+	return s.Hold != nil && (best == nil || !best.Open)
+}
+
+// choose returns the result of the search among the traces that owners have reported, or nil.
+func (s *Search) choose(dir *peers.Directory, all []*session.Found) (best *session.Found) {
+	for _, f := range all {
+		superseded := slices.ContainsFunc(all, func(other *session.Found) bool {
+			return dir.Routes.Same(f.Engine, other.Engine) && knowsBetter(other, f)
+		})
+		if !superseded && s.mayFollow(dir, f) {
+			best = latest(best, f, s.Hold == nil)
 		}
 	}
 	return best
 }
 
-// mayFollow reports whether a trace can be the result of the search. f may be nil.
+// mayFollow reports whether a trace can be the result of the search.
 func (s *Search) mayFollow(dir *peers.Directory, f *session.Found) bool {
-	if f == nil || !s.App.Has(f.Engine) || slices.Contains(s.Exclude, f.Engine) {
+	if !s.App.Has(f.Engine) || slices.Contains(s.Exclude, f.Engine) {
 		return false
 	}
 	if forUser := s.Hold == nil; !forUser {
@@ -181,7 +219,8 @@ func (s *Search) mayFollow(dir *peers.Directory, f *session.Found) bool {
 	}
 	// If each browser of a shared account followed the one before it, a drain would never end.
 	owner := dir.Nodes[f.Engine.Node()]
-	emptying := dir.Draining[f.Engine] || owner.State == peer.StateDraining && !owner.Restarting
+	nodeEmpties := owner.State == peer.StateDraining && !owner.Restarting
+	emptying := dir.Draining[f.Engine] || nodeEmpties && !dir.Routes.Has(f.Engine.Name())
 	prolongsDrain := f.Open && emptying
 	return !f.Shared && !prolongsDrain
 }

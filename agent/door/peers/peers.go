@@ -23,6 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -79,6 +80,9 @@ type Directory struct {
 	Nodes   map[peer.ID]NodeInfo  // includes this node
 	// Unreported lists the engines of nodes from which no load report has arrived, as after a start of either agent.
 	Unreported []placement.Candidate
+	// Routes holds the ways to each shared engine. Engines lists such an engine once, and Shared has its entry for every route.
+	Routes routes.Table
+	Shared map[peer.EngineID]placement.Candidate
 	// Builtin is the set of engines that run inside their agent. It may be nil.
 	Builtin map[peer.EngineID]bool
 	// Documents holds the sorted documents of each engine's last report. It may be nil.

@@ -296,6 +296,7 @@ func (ps *Set) runCheck(id peer.ID) {
 		// Abort the requests that wait for the agent, unless it has declined the probe: it is then stopping and still finishing its
 		// requests. If it hangs or dies meanwhile, the next check aborts them.
 		if !isDeclined(c.err) {
+			pool.CutMovable()
 			pool.CutSilent(upstream.Outage{For: o.forRequests(), Begun: c.failed && o.Reach == Unreachable, Detour: o.Reach == Relayed})
 		}
 		ps.cfg.OnOutage(id, o.Outage)

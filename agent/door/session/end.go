@@ -102,7 +102,10 @@ func longer(a, b time.Duration) time.Duration {
 }
 
 // Expire ends the sessions that have reached their idle timeout or lifetime, with their WebSockets and event streams.
-func (o *Owner) Expire(now time.Time) { o.disconnect(o.table.sweep(now.UnixNano(), o.cfg.Limits)) }
+func (o *Owner) Expire(now time.Time) {
+	o.dropRerouted()
+	o.disconnect(o.table.sweep(now.UnixNano(), o.cfg.Limits))
+}
 
 // End ends a local session and reports whether it existed. Its WebSockets and event streams are closed, other requests get
 // FinishTimeout to finish, and its cookie then opens a new session. A user who was signed out returns to the same engine.

@@ -97,7 +97,7 @@ func (e *LocalEngine) reserve(id ID, limit int, now int64) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.expireReservations(now)
-	if _, again := e.reserved[id]; !again && limit > 0 && e.sessions+len(e.reserved) >= limit {
+	if _, again := e.reserved[id]; !again && limit != 0 && e.sessions+len(e.reserved) >= limit {
 		return false
 	}
 	e.reserved[id] = now + int64(reservationLife)

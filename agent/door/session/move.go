@@ -256,7 +256,7 @@ func (t *table) handOver(r *Session, to peer.EngineID, why ending.Reason) (open 
 	defer s.mu.Unlock()
 	if s.rows[r.ID] == r {
 		s.remove(r)
-		t.deleteTrace(r.ID)
+		t.deleteTrace(r)
 		s.moved.add(at, successor{to, r.moves})
 		// The session is no longer in the table. That is a success only if table.open has moved it to the target, a local engine.
 	} else if s.moved.of(at, 0) != to {
@@ -330,7 +330,7 @@ func (t *table) Withdraw(id ID, by peer.ID, attempt MoveAttempt) {
 	// Remove the session only if the withdrawn attempt has opened it and nothing has used it since.
 	if r.unconfirmed() && r.left().From.Node() == by && r.requests == 0 {
 		s.remove(r)
-		t.deleteTrace(id)
+		t.deleteTrace(r)
 		s.moved.add(location{id, r.Engine}, successor{r.left().From, max(r.moves, 1) - 1})
 	}
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/affinity"
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -70,6 +71,7 @@ type Config struct {
 	// until the cluster is known.
 	Assigned func(peer.EngineID) peer.State
 	Traces   *affinity.Store
+	Routes   func() routes.Table // may be nil
 	// UsesTraces reports whether the cluster's feature level lets traces decide anything. It may be nil.
 	UsesTraces func() bool
 	// Alternatives describes the engines that are available when a session opens on e. It leaves Adopted, Moved and Keyed unset.
@@ -240,7 +242,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 		}
 	}
 	// Neither a cookie nor a door's memory of a key reopens an ended session. Only a door that explicitly opens the session does.
-	if opened && (ended && c.Open == "" || c.Trace == TraceOpen && !o.resume(&c)) {
+	if opened && (ended && c.Open == "" || c.Trace == TraceOpen && !o.resume(&c, ended)) {
 		return nil, Refuse(RefusedEnded)
 	}
 	ask := o.enterCircuit
@@ -329,7 +331,7 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		}
 		// A full engine still takes a monitor that needs no seat, and a returning user, whose work it holds anyway.
 		if isMonitor := c.Transient() && c.Need == TransientNoSeat; !isMonitor && !c.Trace.Returns() {
-			limit = o.limit(e)
+			limit = o.ownLimit(e)
 		}
 	}
 	if !e.reserve(c.Session, limit, o.cfg.Now().UnixNano()) { // holds the session's place while Admit blocks
@@ -469,7 +471,10 @@ func (o *Owner) Offer(id ID, name string, known placement.Load, by Querier) plac
 		a.Load.Sessions, a.Load.Usage.Work = settled, e.Work.Read(now)
 		// Leave out the recent sessions, because the querying door adds its own. Fresh is in thousandths of a session.
 		a.Load.Usage.Fresh = max(0, a.Load.Usage.Fresh-1000*recent)
-		if a.OK = e.reserve(id, o.limit(e), now); !a.OK {
+		total := o.routes().AddOthers(o.cfg.Self, peer.EngineLoad{Name: name, Sessions: settled, Usage: a.Load.Usage})
+		a.Load.Sessions, a.Load.Usage = total.Sessions, total.Usage
+		a.OK = e.reserve(id, o.ownLimit(e), now)
+		if !a.OK {
 			a.Reason = placement.Full
 		}
 	}

@@ -376,7 +376,7 @@ func (t *table) end(id ID, why ending.Reason, now int64) (open []cut, existed bo
 	defer s.mu.Unlock()
 	r := s.rows[id]
 	if keepTrace := why == ending.SignedOut || why == ending.ProviderChanged; !keepTrace {
-		t.deleteTrace(id)
+		t.traces.Delete(affinity.OfSession(id), "")
 		if r != nil && r.user != "" {
 			t.unlinked.Store(r.user, nil)
 		}

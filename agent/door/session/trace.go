@@ -42,6 +42,8 @@ type Found struct {
 	Accepts bool          `json:"accepts,omitempty"` // the engine would open a new session for the user
 	// Shared means that the name, if it is a user's, has too many devices on the engine to lead another one there.
 	Shared bool `json:"shared,omitempty"`
+	// Copy means that the engine is shared, and that the session was last used through another node.
+	Copy bool `json:"copy,omitempty"`
 	// Starting means that the owner cannot tell yet whether the engine would. The door must ask again.
 	Starting bool `json:"starting,omitempty"`
 }
@@ -71,6 +73,7 @@ func (o *Owner) Find(name affinity.Name, replace bool) *Found {
 		state = TraceReplaced
 	}
 	f := &Found{Engine: e.ID, Opened: t.Opened, Used: o.wallTime(t.Used.UnixNano()).UnixNano(), Open: t.Open, Accepts: o.accepts(e, state)}
+	f.Copy = t.Copy
 	if t.Session != (ID{}) {
 		f.Session = ID(t.Session).String()
 		f.Shared = e.isShared(name, o.cfg.Now())
@@ -95,8 +98,8 @@ func (o *Owner) accepts(e *LocalEngine, trace TraceState) bool {
 
 // isFull reports whether an engine has no room for a new user.
 func (o *Owner) isFull(e *LocalEngine) bool {
-	limit := o.limit(e)
-	return limit > 0 && e.count() >= limit
+	limit := o.ownLimit(e)
+	return limit != 0 && e.count() >= limit
 }
 
 // expireIdle ends the session with the given trace, unless it has a request or a WebSocket.
@@ -120,8 +123,12 @@ func (t *table) takeUnlinked() map[string]bool {
 }
 
 // resume checks a claim that relies on an open trace, for a session that is not in the table. It completes the claim, or returns false.
-func (o *Owner) resume(c *Claim) bool {
+// ended says that this node has seen the session end.
+func (o *Owner) resume(c *Claim, ended bool) bool {
 	t, ok := o.traces.Find(affinity.OfSession(c.Session))
+	if !ok && o.routes().Has(c.Engine) { // The door may have found the trace at another node, whose copy has not arrived yet.
+		return !ended
+	}
 	c.Age = max(o.cfg.Wall().Sub(time.Unix(0, t.Opened)), 0)
 	return ok && t.Open && t.Engine == c.Engine
 }
@@ -242,10 +249,11 @@ func (t *table) undoTrace(r *Session) {
 	case r.flags&flagReturning != 0:
 		t.expireTrace(r, r.seen)
 	case r.traced != 0:
-		t.deleteTrace(r.ID)
+		t.deleteTrace(r)
 	}
 }
 
-func (t *table) deleteTrace(id ID) { t.traces.Delete(affinity.OfSession(id)) }
+// deleteTrace spares a trace that already names the shared engine to which the session has moved.
+func (t *table) deleteTrace(r *Session) { t.traces.Delete(affinity.OfSession(r.ID), r.Engine.Name()) }
 
 func (r *Session) keyed() bool { return r.choice.export().Keyed }

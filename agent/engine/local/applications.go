@@ -44,9 +44,25 @@ func clusterEngines(v fsm.View, self peer.ID, cfg config.Config, own []engine.Co
 			case len(own)+len(out) >= fsm.MaxEngines:
 				problems = append(problems, fmt.Sprintf("%s (a node can have at most %d engines)", name, fsm.MaxEngines))
 			default:
-				out = append(out, engine.Config{Name: name, URL: u, FromCluster: true})
+				out = append(out, engine.Config{Name: name, URL: u, FromCluster: true, Shared: a.Shares(name)})
 			}
 		}
+	}
+	return out, problems
+}
+
+// markShared handles the engines in the node's configuration that have the name of a shared engine. With the same URL, such an entry is a
+// route that may use the node's credentials. With another, it is left out, because doors would take it for the same server.
+func markShared(v fsm.View, own []engine.Config) (out []engine.Config, problems []string) {
+	for _, e := range own {
+		a := fsm.OwnerOf(v.Applications(), e.Name)
+		e.Shared = a.Shares(e.Name)
+		if e.Shared && (e.Builtin || !engine.SameURL(a.EngineURL(e.Name), e.URL.String())) {
+			problems = append(problems, fmt.Sprintf("%s as its configuration has it (rename it there, or give it the application's URL %s)",
+				e.Name, a.EngineURL(e.Name)))
+			continue
+		}
+		out = append(out, e)
 	}
 	return out, problems
 }

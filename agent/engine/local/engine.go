@@ -39,6 +39,8 @@ type Options struct {
 
 	// OwnAddresses returns the addresses of the agent's TCP listeners, by their descriptions. No application may define an engine there.
 	OwnAddresses func() map[string]netip.AddrPort
+	// IsSpare reports whether an engine is shared, and has another owner than this node.
+	IsSpare func(engine string) bool
 	// LibraryFolder returns the path of a library's folder on this node.
 	LibraryFolder func(cfg config.Config, library string) string
 }
@@ -77,8 +79,8 @@ func (s *Set) open(ctx context.Context, cfg config.Config, spec engineSpec) (e *
 		spec.URL = &url.URL{Scheme: "http", Host: e.builtin.ln.Addr().String()}
 	}
 	e.Engine, err = engine.New(spec.Config, engine.Options{
-		Dial: o.Dial, Roots: spec.roots, Now: o.Node.Now, Log: logs.For(o.Node.Log, "engine"),
-		Registerer: e.metrics, Processes: o.Processes,
+		Dial: o.Dial, Roots: cmp.Or(spec.applicationRoots, spec.roots), Now: o.Node.Now, Log: logs.For(o.Node.Log, "engine"),
+		Registerer: e.metrics, Processes: o.Processes, IsSpare: func() bool { return o.IsSpare(spec.Name) },
 		Products: qlikDrivers(spec.qlik, spec.Config, spec.roots, o),
 	})
 	if err != nil {

@@ -38,9 +38,9 @@ func (s *Set) List() List {
 // All returns the current engines.
 func (s *Set) All() []*engine.Engine { return s.List().Engines() }
 
-// Names returns the engines' names, sorted.
+// Names returns the sorted names of the node's own engines, without the shared ones.
 func (s *Set) Names() []string {
-	list := s.List()
+	list := slices.DeleteFunc(slices.Clone(s.List()), func(e *Engine) bool { return e.spec.Shared })
 	out := make([]string, len(list))
 	for i, e := range list {
 		out[i] = e.Name()
@@ -68,6 +68,7 @@ func (s *Set) Prepare(ctx context.Context, cfg config.Config) (List, error) {
 	} else {
 		n.Notices.Keep(noticeClusterEngines, n.Name()+" cannot run these engines of applications: "+strings.Join(problems, ", "), n.Now())
 	}
+	s.noteUnknownNames(cfg, specs)
 	var next List
 	for _, spec := range specs {
 		e := s.List().Named(spec.Name)
@@ -79,6 +80,27 @@ func (s *Set) Prepare(ctx context.Context, cfg config.Config) (List, error) {
 		next = append(next, e)
 	}
 	return next, nil
+}
+
+// noteUnknownNames warns of configuration for engines that the node does not have. That is no error, because an application may define
+// them later.
+func (s *Set) noteUnknownNames(cfg config.Config, specs []engineSpec) {
+	const about = "unknown engines"
+	var unknown []string
+	for _, entry := range slices.Concat(cfg.Engine.Processes, cfg.Engine.TLSNames) {
+		name, _, named := strings.Cut(entry, "=")
+		name = strings.TrimSpace(name)
+		if named && !slices.ContainsFunc(specs, func(s engineSpec) bool { return s.Name == name }) {
+			unknown = append(unknown, name)
+		}
+	}
+	n := s.options.Node
+	if len(unknown) == 0 {
+		n.Notices.Clear(about)
+		return
+	}
+	n.Notices.Keep(about, "engine.processes or engine.tls_names on "+n.Name()+" names engines that the node does not have ("+
+		strings.Join(unknown, ", ")+"): correct the names, which usher engine list shows", n.Now())
 }
 
 // Commit makes the result of Prepare current. The caller must start the added engines and close the removed ones.

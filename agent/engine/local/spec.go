@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"crypto/x509"
 	"fmt"
 	"reflect"
@@ -19,10 +20,14 @@ type engineSpec struct {
 	roots     *x509.CertPool
 	qlik      config.Qlik
 	documents string
+
+	// applicationRoots replaces roots, except for Qlik's credentials, which go only where the node's own CAs allow.
+	applicationRoots *x509.CertPool
 }
 
 func (s engineSpec) equal(o engineSpec) bool {
-	return reflect.DeepEqual(s.Config, o.Config) && s.roots.Equal(o.roots) && s.documents == o.documents && s.qlik == o.qlik
+	sameRoots := s.roots.Equal(o.roots) && s.applicationRoots.Equal(o.applicationRoots)
+	return reflect.DeepEqual(s.Config, o.Config) && sameRoots && s.documents == o.documents && s.qlik == o.qlik
 }
 
 // engineSpecs returns the node's engines: those in cfg, and then those that the applications in v define.
@@ -33,7 +38,9 @@ func engineSpecs(cfg config.Config, v fsm.View, self peer.ID) (specs []engineSpe
 			return nil, nil, err
 		}
 	}
+	own, conflicts := markShared(v, own)
 	defined, problems := clusterEngines(v, self, cfg, own)
+	problems = append(problems, conflicts...)
 	if len(own)+len(defined) == 0 {
 		return nil, problems, nil
 	}
@@ -43,6 +50,11 @@ func engineSpecs(cfg config.Config, v fsm.View, self peer.ID) (specs []engineSpe
 	}
 	for _, ec := range slices.Concat(own, defined) {
 		s := engineSpec{Config: ec, roots: roots}
+		if s.FromCluster || s.Shared {
+			if err := s.applyApplication(cfg, v.For(fsm.OwnerOf(v.Applications(), s.Name))); err != nil {
+				return nil, nil, err
+			}
+		}
 		// The cluster must not be able to have this machine's credentials sent to another one.
 		if !s.FromCluster || engine.IsLoopback(s.URL) {
 			s.API.SecretFile, s.qlik = cfg.Engine.SecretFile, cfg.Engine.Qlik
@@ -55,6 +67,32 @@ func engineSpecs(cfg config.Config, v fsm.View, self peer.ID) (specs []engineSpe
 		specs = append(specs, s)
 	}
 	return specs, problems, nil
+}
+
+// applyApplication completes an engine that an application defines, from that application's view and the node's configuration.
+func (s *engineSpec) applyApplication(cfg config.Config, v fsm.View) error {
+	// An entry without a name is meant for the engines in the configuration, if that has any.
+	var unnamed []string
+	if !cfg.HasEngines() || !s.FromCluster {
+		unnamed = []string{s.Name}
+	}
+	processes, err := engine.ParseProcesses(cfg.Engine.Processes, unnamed)
+	if err != nil {
+		return err
+	}
+	ofNode, err := engine.ParseTLSNames(cfg.Engine.TLSNames, unnamed)
+	if err != nil {
+		return err
+	}
+	ofApplication, err := engine.ParseTLSNames(fsm.EngineCertificateNames.In(v), []string{s.Name})
+	if err != nil {
+		return err
+	}
+	s.Process, s.TLSName = processes[s.Name], cmp.Or(ofApplication[s.Name], ofNode[s.Name])
+	if authorities := fsm.EngineCertificateAuthorities.In(v); len(authorities) > 0 {
+		s.applicationRoots, err = engine.ParseAuthorities(authorities)
+	}
+	return err
 }
 
 // maxCAFile limits how many bytes are read from the --engine-ca file.

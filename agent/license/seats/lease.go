@@ -2,6 +2,7 @@ package seats
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ushercluster/usher/fsm"
@@ -130,8 +131,10 @@ func (a *Allocator) keepUsedLeases(want *fsm.LeaseSeats, own fsm.SeatLease) {
 // leaseShare returns how many seats of one kind this node should lease, given the number of free seats and of those it has leased.
 func (a *Allocator) leaseShare(v fsm.View, free, own int) int {
 	nodes, serves := 0, false
+	shared := v.SharedEngines()
 	for _, n := range v.Nodes() {
-		if n.Serves() {
+		forwards := slices.ContainsFunc(shared, func(e fsm.SharedEngine) bool { return e.Application.Seats && e.Application.Selects(n) })
+		if n.Serves() || forwards {
 			nodes++
 			serves = serves || n.ID == a.cfg.Self
 		}

@@ -90,6 +90,9 @@ func (w *BorrowedConn) For(session uint64) { w.c.session.Store(session) }
 // Hold is the equivalent of setting Request.Hold and Request.Safe.
 func (w *BorrowedConn) Hold(hold time.Duration, safe bool) { w.c.setHold(hold, safe) }
 
+// Movable is the equivalent of setting Request.Movable.
+func (w *BorrowedConn) Movable() { w.c.response.CompareAndSwap(awaited, awaitedMovable) }
+
 // Streams marks the response as an event stream.
 func (w *BorrowedConn) Streams() { w.c.stream.Store(true) }
 

@@ -209,6 +209,29 @@ func engineID(c *command.Call) (peer.EngineID, error) {
 	return peer.MakeEngineID(peer.ID(node), c.CLI.String("engine")), err
 }
 
+// ownerOfShared returns the ID of the node under which a shared engine is listed.
+func ownerOfShared(c *command.Call, name string) (string, error) {
+	l, err := command.ListAll(c, command.AllowStale(c.API.Engines))
+	if err != nil {
+		return "", err
+	}
+	for _, e := range l.Items {
+		if e.Name == name && e.Shared {
+			return string(e.Node.ID), nil
+		}
+	}
+	return "", command.Usage("add the engine's NODE, or correct its name; usher engine list shows both",
+		"NODE is missing, and no server without an agent is named %q", name)
+}
+
+// engineText names an engine in a sentence.
+func engineText(e api.Engine) string {
+	if e.Shared {
+		return e.Name
+	}
+	return e.Name + " on " + output.NodeName(e.Node)
+}
+
 func engineState(c *command.Call, set func(context.Context, peer.EngineID, api.StateChange, ...api.Option) (api.Engine, error)) error {
 	id, err := engineID(c)
 	if err != nil {
@@ -220,7 +243,7 @@ func engineState(c *command.Call, set func(context.Context, peer.EngineID, api.S
 	if err != nil {
 		return err
 	}
-	return c.Print(e, func(o *output.Printer) { o.Line("%s on %s is %s", e.Name, output.NodeName(e.Node), string(e.State)) })
+	return c.Print(e, func(o *output.Printer) { o.Line("%s is %s", engineText(e), string(e.State)) })
 }
 
 // engineDrain drains one engine, and waits until its sessions and reloads have ended.
@@ -247,7 +270,7 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 	if err != nil {
 		return err
 	}
-	polls, began, what := 0, c.Now(), e.Name+" on "+output.NodeName(e.Node)
+	polls, began, what := 0, c.Now(), engineText(e)
 	err = c.PollUntil(func(g *command.Progress) (bool, error) {
 		if e, err = command.InvokeWith(c, c.API.Engine, e.ID, api.Stale()); err != nil {
 			return false, err
@@ -284,7 +307,7 @@ func endSessions(c *command.Call, engine peer.EngineID) error {
 	for _, s := range l.Items {
 		err := c.Do(func(ctx context.Context) error {
 			if s.State != nil && s.State.Save != api.StateUnsupported {
-				if _, err := c.API.MoveSession(ctx, s.ID, api.SessionMove{From: engine}); err == nil {
+				if _, err := c.API.MoveSession(ctx, s.ID, api.SessionMove{From: s.Engine}); err == nil {
 					return nil
 				}
 			}

@@ -37,18 +37,26 @@ func newSessionMover(c *command.Call) (*sessionMover, error) {
 		return nil, err
 	}
 	list := command.WithFilter(c.API.Sessions, api.SessionFilter{Node: node, Engine: c.CLI.String("engine")})
-	l, err := command.ListAll(c, list)
+	m := &sessionMover{c: c, list: list, failed: map[string]int{}}
+	l, err := m.sessions()
 	c.AnnounceEndingOf(l.Items, false)
 	switch unsaved := slices.DeleteFunc(l.Items, func(s api.Session) bool { return s.State.Saved() }); {
 	case err != nil:
 	case len(l.Missing) > 0:
 		err = command.Failed("check the agent on that machine, or omit --move",
-			"node %s does not respond, so its sessions cannot be moved", node)
+			"node %s does not respond, so its sessions cannot be moved", output.NodeName(l.Missing[0]))
 	case len(unsaved) > 0:
 		err = c.Confirm("move all sessions, including %s without a saved state, whose unsaved work is lost (see session.save_every)",
 			output.Plural(len(unsaved), "session"))
 	}
-	return &sessionMover{c: c, list: list, failed: map[string]int{}}, err
+	return m, err
+}
+
+// sessions lists the sessions to move. Those of a shared engine stay if only a node drains, because other nodes forward them.
+func (m *sessionMover) sessions() (api.List[api.Session], error) {
+	l, err := command.ListAll(m.c, m.list)
+	l.Items = slices.DeleteFunc(l.Items, func(s api.Session) bool { return s.Shared && !m.c.CLI.IsSet("engine") })
+	return l, err
 }
 
 // moveAll tries to move each remaining session once. It reports the sessions that have failed to move too often. The drain then waits for
@@ -57,7 +65,7 @@ func (m *sessionMover) moveAll(g *command.Progress) error {
 	if m == nil {
 		return nil
 	}
-	l, err := command.ListAll(m.c, m.list)
+	l, err := m.sessions()
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 
 func nodeCommand(p *command.Program, services Services) *cli.Command {
 	reason := command.StringFlag("reason", "TEXT", "reason to record with the change")
-	engine := command.StringFlag("engine", "ENGINE", "only this engine of the node")
+	engine := command.StringFlag("engine", "ENGINE", "only this engine of the node; a server without an agent needs no NODE")
 	self := command.BoolFlag("self", "instead of NODE, use the node that you are connected to, which is normally this machine")
 	return &cli.Command{
 		Name: "node", Usage: "list, change, drain, restart and remove nodes",
@@ -36,9 +36,10 @@ func nodeCommand(p *command.Program, services Services) *cli.Command {
 					command.RepeatedFlag("add-tag", "TAG", "add a tag and keep the others; site.NAME moves the node to that site"),
 					command.RepeatedFlag("remove-tag", "TAG", "remove a tag if the node has it"),
 					command.StringFlag("public-name", "NAME", `host name or address at which users reach the node's door; "" removes it`),
-					command.StringFlag("engine", "ENGINE", "set the weight of this engine relative to the node's other engines"),
+					command.StringFlag("engine", "ENGINE", "set the weight of this engine relative to the node's other engines; a server without an agent "+
+						"needs no NODE"),
 				},
-				Action: p.Action(command.Exactly(1), nodeSet),
+				Action: p.Action(command.Between(0, 1), nodeSet),
 			},
 			{
 				Name: "drain", Usage: "stop sending new sessions and tasks to a node", ArgsUsage: "NODE",
@@ -116,6 +117,9 @@ const maxDrain = 30 * 24 * time.Hour
 
 // nodeOrSelf returns the NODE argument or, with --self, the ID of the responding node.
 func nodeOrSelf(c *command.Call) (string, error) {
+	if namesOnlyEngine := c.CLI.IsSet("engine") && c.Arg(0) == "" && !c.CLI.Bool("self"); namesOnlyEngine {
+		return ownerOfShared(c, c.CLI.String("engine"))
+	}
 	if !c.CLI.Bool("self") {
 		return c.Arg(0), command.Exactly(1).Check(c.CLI)
 	}
@@ -266,6 +270,9 @@ func nodeSet(c *command.Call) error {
 	if c.CLI.IsSet("engine") {
 		return engineSet(c)
 	}
+	if err := command.Exactly(1).Check(c.CLI); err != nil {
+		return err
+	}
 	var u api.NodeUpdate
 	if c.CLI.IsSet("weight") {
 		n := c.CLI.Int("weight")
@@ -402,15 +409,19 @@ func engineSet(c *command.Call) error {
 	if !c.CLI.IsSet("weight") {
 		return command.Usage("add --weight", "only the weight can be set for an engine")
 	}
+	id, err := engineID(c)
+	if err != nil {
+		return err
+	}
 	weight := c.CLI.Int("weight")
 	e, err := command.Request(c, func(ctx context.Context) (api.Engine, error) {
-		return c.API.UpdateEngine(ctx, peer.MakeEngineID(peer.ID(c.Arg(0)), c.CLI.String("engine")), api.EngineUpdate{Weight: &weight})
+		return c.API.UpdateEngine(ctx, id, api.EngineUpdate{Weight: &weight})
 	})
 	if err != nil {
 		return err
 	}
 	return c.Print(e, func(o *output.Printer) {
-		o.Line("%s on %s has the weight %d", e.Name, output.NodeName(e.Node), e.Weight)
+		o.Line("%s has the weight %d", engineText(e), e.Weight)
 	})
 }
 

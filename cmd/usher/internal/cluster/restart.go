@@ -208,7 +208,7 @@ func restartRank(n api.Node) int {
 // unhealthyEngine returns an engine that keeps the node from returning after a restart, or nil.
 func unhealthyEngine(n api.Node) *api.Engine {
 	for _, e := range n.Engines {
-		if e.Health != peer.Healthy && e.State != peer.StateDraining {
+		if e.Health != peer.Healthy && e.State != peer.StateDraining && !e.Shared {
 			return &e
 		}
 	}
@@ -243,6 +243,9 @@ func restartQuestion(targets, all []api.Node, rises bool) string {
 // soleApplications returns the applications that n serves, and no other active node does.
 func soleApplications(n api.Node, all []api.Node) (names []string) {
 	for _, e := range n.Engines {
+		if e.Shared && len(e.ReachedBy) != 1 { // Another node takes over, or the engine is down anyway.
+			continue
+		}
 		serves := func(other api.Engine) bool { return other.Application == e.Application && other.Health == peer.Healthy }
 		replaced := slices.ContainsFunc(all, func(other api.Node) bool {
 			return other.ID != n.ID && other.State == peer.StateActive && slices.ContainsFunc(other.Engines, serves)

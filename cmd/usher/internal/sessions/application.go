@@ -35,7 +35,8 @@ func applicationCommand(p *command.Program) *cli.Command {
 				Description: "The hosts, engines and headers that you specify replace the current ones. An empty --maintenance ends " +
 					"maintenance mode. An empty --request-header or --answer-header removes all headers of that kind. " +
 					"An empty --engine, --node or --tag clears that list.",
-				Flags:  append(applicationFlags(), command.RepeatedFlag("unset", "KEY", "stop overriding this cluster setting")),
+				Flags: append(applicationFlags(), command.RepeatedFlag("unset", "KEY", "stop overriding this cluster setting"),
+					command.RepeatedFlag("remove-engine", "ENGINE", "remove this engine, given by its name or URL, and keep the others")),
 				Action: p.Action(command.Exactly(1), applicationSet),
 			},
 			{Name: "list", Usage: "list the applications", Action: p.Action(command.Exactly(0), applicationList)},
@@ -61,7 +62,10 @@ func applicationFlags() []cli.Flag {
 	return append(HTTPSFlags(),
 		command.RepeatedFlag("host", "HOST", "host name that users visit, such as app.example.com, or *.example.com for all subdomains"),
 		command.StringFlag("prefix", "PATH", "serve only this path of the hosts, such as /wiki/; other paths belong to other applications"),
-		command.RepeatedFlag("engine", "URL", "run an engine for this URL on the selected nodes, such as http://127.0.0.1:3000"),
+		command.RepeatedFlag("engine", "URL", "an engine on each selected node, such as http://127.0.0.1:3000, or a server without an "+
+			"agent, such as https://10.0.0.8"),
+		command.StringFlag("engine-ca", "FILE", "trust only these CA certificates for the HTTPS URLs of --engine"),
+		command.RepeatedFlag("engine-tls-name", "[ENGINE=]HOST", "expect this name in their certificates, instead of the URL's host"),
 		command.RepeatedFlag("node", "NAME", "select this node for --engine; by default all nodes, also those that join later"),
 		command.RepeatedFlag("tag", "TAG", "select the nodes with this tag for --engine"),
 		command.BoolFlag("force", "store --engine even if no node can reach it yet"),
@@ -150,6 +154,13 @@ func applicationSettings(c *command.Call, s *api.ApplicationSpec) error {
 		}
 		maps.Copy(settings, DropNewSettings(c, preset))
 	}
+	if c.CLI.IsSet("engine-ca") {
+		authorities, err := readAuthorities(c.CLI.String("engine-ca"))
+		if err != nil {
+			return err
+		}
+		settings[string(fsm.EngineCertificateAuthorities)] = authorities
+	}
 	if c.CLI.IsSet("logo") {
 		logo, err := c.ReadLogo(c.CLI.String("logo"))
 		if err != nil {
@@ -165,7 +176,10 @@ func applicationSettings(c *command.Call, s *api.ApplicationSpec) error {
 			settings[key] = c.CLI.String(name)
 		}
 	}
-	for name, key := range map[string]string{"identity-header": "engine.identity_headers", "identity-domain": "engine.identity_domains"} {
+	for name, key := range map[string]string{
+		"identity-header": "engine.identity_headers", "identity-domain": "engine.identity_domains",
+		"engine-tls-name": string(fsm.EngineCertificateNames),
+	} {
 		if c.CLI.IsSet(name) {
 			settings[key] = strings.Join(c.CLI.StringSlice(name), ",")
 		}
@@ -226,6 +240,9 @@ func applicationSet(c *command.Call) error {
 		return err
 	}
 	hosts := slices.Clone(a.Hosts)
+	if err := removeEngines(c, &a); err != nil {
+		return err
+	}
 	if err := applicationSpec(c, &a.ApplicationSpec); err != nil {
 		return err
 	}
@@ -346,7 +363,11 @@ func applicationPrint(c *command.Call, a api.Application) error {
 			o.Line("")
 			var rows [][]string
 			for _, key := range slices.Sorted(maps.Keys(a.Settings)) {
-				rows = append(rows, []string{key, output.SettingText(a.Settings[key]) + overridden(a.Settings, key)})
+				value := output.SettingText(a.Settings[key])
+				if key == string(fsm.EngineCertificateAuthorities) && value != "" {
+					value = output.Plural(strings.Count(value, ",")+1, "certificate")
+				}
+				rows = append(rows, []string{key, value + overridden(a.Settings, key)})
 			}
 			o.Table([]string{"SETTING", "VALUE"}, rows)
 		}

@@ -3,6 +3,7 @@ package sessions
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,7 +13,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/keypair"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -46,8 +49,12 @@ func engineList(c *command.Call) error {
 			if state := cmp.Or(notActive(e.NodeState), notActive(e.State)); state != "" {
 				health += ", " + state
 			}
+			node := output.NodeName(e.Node)
+			if e.Shared {
+				node = "via " + node
+			}
 			rows = append(rows, []string{
-				e.Name, output.NodeName(e.Node), e.Application, health, output.Load(e.Usage), fmt.Sprint(e.Sessions), e.Origin, e.URL, e.Error,
+				e.Name, node, e.Application, health, output.Load(e.Usage), fmt.Sprint(e.Sessions), e.Origin, e.URL, e.Error,
 			})
 		}
 		if len(rows) == 0 {
@@ -90,10 +97,55 @@ func engineURLSpec(c *command.Call, s *api.ApplicationSpec) error {
 	return nil
 }
 
+// removeEngines applies --remove-engine to a.
+func removeEngines(c *command.Call, a *api.Application) error {
+	if c.CLI.IsSet("remove-engine") && c.CLI.IsSet("engine") {
+		return command.Usage("omit one of them", "--engine replaces all URLs, so it cannot be combined with --remove-engine")
+	}
+	urls := slices.Clone(a.EngineURLs)
+	for _, given := range c.CLI.StringSlice("remove-engine") {
+		i := slices.Index(a.EngineNames, given)
+		if i < 0 {
+			i = slices.IndexFunc(urls, func(url string) bool { return engine.SameURL(url, given) })
+		}
+		if i < 0 {
+			return command.Failed("usher engine list --application "+a.Name+" shows the names and URLs",
+				"application %s defines no engine %q", a.Name, given)
+		}
+		a.EngineURLs = slices.DeleteFunc(a.EngineURLs, func(url string) bool { return url == urls[i] })
+	}
+	return nil
+}
+
+// readAuthorities returns the value of engine.certificate_authorities for a file, or "" if path is empty.
+func readAuthorities(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+	const next = "give the certificate of the CA that signed the servers' certificates, or their own if they are self-signed"
+	file, err := durable.ReadFile(path, 1<<20)
+	if err != nil {
+		return "", command.Failed(next, "--engine-ca: %w", err)
+	}
+	certs, err := keypair.Certificates(file)
+	if err != nil {
+		return "", command.Failed(next, "--engine-ca %s: %w", path, err)
+	}
+	var all []string
+	for _, cert := range certs {
+		all = append(all, base64.StdEncoding.EncodeToString(cert.Raw))
+	}
+	value := strings.Join(all, ",")
+	if spec, _ := fsm.SchemaOf(string(fsm.EngineCertificateAuthorities)); int64(len(value)) > spec.Max {
+		return "", command.Failed(next, "--engine-ca %s: its %d certificates exceed the limit of %d bytes", path, len(all), spec.Max)
+	}
+	return value, nil
+}
+
 // confirmRemovedEngines asks before a change removes engines that have sessions. Without a terminal it only warns, because scripts that
 // were written for earlier releases do not pass --yes.
 func confirmRemovedEngines(c *command.Call, name string, s api.ApplicationSpec) error {
-	if !c.CLI.IsSet("engine") && !c.CLI.IsSet("node") && !c.CLI.IsSet("tag") {
+	if !slices.ContainsFunc([]string{"engine", "remove-engine", "node", "tag"}, c.CLI.IsSet) {
 		return nil
 	}
 	// If the API is unreachable, the next call reports that.
@@ -120,10 +172,10 @@ func confirmRemovedEngines(c *command.Call, name string, s api.ApplicationSpec) 
 // removes reports whether the cluster has defined the engine e on node n, and s no longer does.
 func removes(s api.ApplicationSpec, e api.Engine, n api.Node) bool {
 	a := fsm.Application{EngineURLs: s.EngineURLs, EngineNodes: s.EngineNodes, EngineTags: s.EngineTags}
-	listed := slices.ContainsFunc(s.EngineURLs, func(text string) bool {
-		u, err := engine.ParseURL(text)
-		return err == nil && u.String() == e.URL
-	})
+	listed := slices.ContainsFunc(s.EngineURLs, func(text string) bool { return engine.SameURL(text, e.URL) })
+	if e.Shared && len(engine.SharedURLs(&a)) > 0 { // Its sessions do not depend on any one node.
+		return !listed
+	}
 	return e.Origin == api.OriginCluster && (!listed || !a.Selects(&fsm.Node{Name: n.Name, Tags: n.Tags, Class: peer.ClassServer}))
 }
 
@@ -206,40 +258,63 @@ func awaitProbes(c *command.Call, a *api.Application) (serving int, err error) {
 			return true, fmt.Errorf("application %s is stored, but its engines cannot be listed: %w", a.Name, err)
 		}
 		decided := true
-		serving, polls = 0, polls+1
+		polls++
 		for i, check := range checks {
 			problem, final := engineOutcome(check, l.Items)
-			if a.EngineChecks[i].Problem, decided = problem, decided && final; problem == "" {
-				serving++
-			}
+			a.EngineChecks[i].Problem, decided = problem, decided && final
 		}
+		serving = countEngines(*a, func(check api.EngineCheck) bool { return check.Problem == "" })
 		return decided || time.Duration(polls)*max(c.Poll, probeWait/200) >= probeWait, nil
 	})
 	return serving, err
 }
 
+// countEngines counts the engines that have a chosen check. A shared engine has one check for each node.
+func countEngines(a api.Application, chosen func(api.EngineCheck) bool) int {
+	shared, engines := sharedURLs(a.ApplicationSpec), map[string]bool{}
+	for _, check := range a.EngineChecks {
+		switch {
+		case !chosen(check):
+		case slices.Contains(shared, check.URL):
+			engines[check.URL] = true
+		default:
+			engines[string(check.Engine)] = true
+		}
+	}
+	return len(engines)
+}
+
+func sharedURLs(s api.ApplicationSpec) []string {
+	return engine.SharedURLs(&fsm.Application{EngineURLs: s.EngineURLs, EngineNodes: s.EngineNodes, EngineTags: s.EngineTags})
+}
+
 // engineOutcome returns why a new engine takes no sessions, or "" if it does. final is false if that may still change in a moment.
 func engineOutcome(check api.EngineCheck, all []api.Engine) (problem string, final bool) {
-	i := slices.IndexFunc(all, func(e api.Engine) bool { return e.ID == check.Engine })
+	i := slices.IndexFunc(all, func(e api.Engine) bool { return e.ID == check.Engine || e.Shared && e.Name == check.Engine.Name() })
 	if i < 0 {
 		return cmp.Or(check.Problem, check.Node.Name+" has not started its engine yet"), check.Problem != ""
 	}
 	e := all[i]
-	u, err := engine.ParseURL(check.URL)
+	what := "the engine on " + e.Node.Name
+	if e.Shared {
+		what = e.Name
+	}
 	switch state := cmp.Or(notActive(e.NodeState), notActive(e.State)); {
-	case e.Origin == api.OriginFile:
+	case e.Origin == api.OriginFile && !e.Shared:
 		if e.Health == peer.Healthy && state == "" {
 			return "", true
 		}
 		return fmt.Sprintf("%s keeps the engine %s from its own configuration, which takes no sessions", e.Node.Name, e.Name), true
 	case check.Problem != "":
 		return check.Problem, true
-	case err != nil || e.URL != u.String() || e.Error == engine.NotProbed: // The node may still have the name's previous URL.
+	case !engine.SameURL(e.URL, check.URL) || e.Error == engine.NotProbed: // The node may still have the name's previous URL.
 		return e.Node.Name + " has not probed its engine yet", false
 	case e.Health != peer.Healthy:
-		return fmt.Sprintf("the engine on %s is not healthy: %s", e.Node.Name, cmp.Or(e.Error, "no report yet")), e.Error != ""
+		return fmt.Sprintf("%s is not healthy: %s", what, cmp.Or(e.Error, "no report yet")), e.Error != ""
 	case state != "":
-		return fmt.Sprintf("the engine on %s is healthy, but its state is %s", e.Node.Name, state), true
+		return fmt.Sprintf("%s is healthy, but its state is %s", what, state), true
+	case e.Shared && !slices.Contains(e.ReachedBy, check.Node):
+		return fmt.Sprintf("%s has not passed the probe of %s yet", what, check.Node.Name), false
 	}
 	return "", true
 }
@@ -248,12 +323,12 @@ func engineOutcome(check api.EngineCheck, all []api.Engine) (problem string, fin
 func servedText(a api.Application, s api.ApplicationStatus, serving int) (result, next string) {
 	var problems []string
 	for _, check := range a.EngineChecks {
-		if check.Problem != "" {
+		if check.Problem != "" && !slices.Contains(problems, check.Problem) {
 			problems = append(problems, check.Problem)
 		}
 	}
 	result = fmt.Sprintf("%s is served at %s by %d of %s", a.Name, cmp.Or(strings.TrimSuffix(s.URL, "/"), a.Hosts[0]), serving,
-		output.Plural(len(a.EngineChecks), "engine"))
+		output.Plural(countEngines(a, func(api.EngineCheck) bool { return true }), "engine"))
 	switch {
 	case serving == 0:
 		result = a.Name + " is stored, but no engine serves it yet"
@@ -279,5 +354,9 @@ func engineURLText(s api.ApplicationSpec) string {
 	for _, tag := range s.EngineTags {
 		where = append(where, "nodes with the tag "+tag)
 	}
-	return strings.Join(s.EngineURLs, ", ") + " on " + cmp.Or(strings.Join(where, ", "), "all nodes")
+	relation := " on "
+	if len(sharedURLs(s)) > 0 {
+		relation = " through "
+	}
+	return strings.Join(s.EngineURLs, ", ") + relation + cmp.Or(strings.Join(where, ", "), "all nodes")
 }

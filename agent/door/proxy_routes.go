@@ -1,0 +1,105 @@
+package door
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/door/affinity"
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement/routes"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Several nodes can forward to a shared engine; see package routes. A request tries the others before its session waits or moves.
+
+// routes returns the routes to the shared engines.
+func (d *Door) routes() routes.Table { return d.cfg.Directory().SharedRoutes() }
+
+// tryRoutes makes one attempt on b's engine, through as many nodes as that takes. It leaves the last route in x.engine.
+func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailure *session.Failure) *session.Failure {
+	if fastFailure == nil {
+		b.Engine = x.d.peers.Route(x.directory(), b.Engine)
+	}
+	var tried []peer.ID
+	for {
+		x.engine, x.session = b.Engine, b.Session
+		x.d.noteToken(x.req, b.Session, b.Engine)
+		tried = append(tried, b.Engine.Node())
+		x.spare = x.nextRoute(tried)
+		f := x.awaitHome(ctx, b, x.try(ctx, b, fastFailure))
+		if f == nil {
+			return nil
+		}
+		// If no route is left now, the spare one still applies, because the attempt has relied on it instead of waiting for its own.
+		if next := x.nextRoute(tried); next != nil {
+			x.spare = next
+		}
+		if !mayReroute(f, x.spare) || !x.replayable(f) {
+			x.spare = nil
+			return x.awaitEngine(ctx, b, f)
+		}
+		b.Engine, fastFailure = x.spare.Engine, nil
+	}
+}
+
+// nextRoute returns the best route to x.engine through a node that has not been tried, or nil.
+func (x *exchange) nextRoute(tried []peer.ID) *routes.Route {
+	dir := x.directory()
+	return dir.SharedRoutes().Detour(x.engine, func(node peer.ID) bool {
+		return slices.Contains(tried, node) || x.d.peers.Avoids(dir, node)
+	})
+}
+
+// lacksRoute reports whether an engine is shared, and one of its nodes is out of this door's reach.
+func (x *exchange) lacksRoute(engine string) bool {
+	dir := x.directory()
+	return slices.ContainsFunc(dir.Routes[engine], func(r routes.Route) bool { return x.d.peers.Avoids(dir, r.Node.ID) })
+}
+
+// mayReroute reports whether a failure may be that of the route, so that next could succeed. next may be nil.
+func mayReroute(f *session.Failure, next *routes.Route) bool {
+	if next == nil {
+		return false
+	}
+	switch f.Refusal {
+	case session.RefusedGone, session.RefusedUnreachable, session.RefusedNotHere:
+		return true
+	case session.RefusedBusy: // Another node must not send the requests that a circuit breaker keeps from the engine.
+		return f.CircuitOpenFor == 0
+	case session.RefusedDead, session.RefusedUnhealthy:
+		return next.Works()
+	}
+	return false
+}
+
+// tracesPath is the control call that copies the traces of shared engines.
+const tracesPath = peers.PathPrefix + "/traces"
+
+func (d *Door) sendTraces(to peer.ID, records []affinity.Record) error {
+	ctx, cancel := context.WithTimeout(d.life.ctx, affinity.CallTimeout)
+	defer cancel()
+	if reach, via := d.peers.Reach(to); reach == peers.Relayed {
+		return d.peers.CallVia(ctx, to, via, tracesPath, records, new(struct{}))
+	}
+	return d.peers.Call(ctx, to, tracesPath, records, new(struct{}))
+}
+
+// handOverTraces sends the other routes what they lack, before this agent stops.
+func (d *Door) handOverTraces(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, affinity.CallTimeout)
+	defer cancel()
+	d.owner.RefreshTraces()
+	d.copier.Tick()
+	for d.copier.Busy() {
+		if !pause(ctx, 10*time.Millisecond) {
+			return
+		}
+	}
+}
+
+func (d *Door) serveTraces(records []affinity.Record) (struct{}, error) {
+	return struct{}{}, d.traces.Merge(records)
+}

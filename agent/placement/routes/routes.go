@@ -1,0 +1,177 @@
+// Package routes chooses the node through which a shared engine is reached.
+//
+// A shared engine is a server without an agent; see fsm.SharedEngine. Each node that probes it is a route to it:
+//
+//	door ──► n1 (owner) ──┐
+//	    └──► n2 ──────────┴──► server
+//
+// The best route is the engine's owner, which opens its new sessions and stands for it in lists. An open session keeps its route
+// until that fails. Every node derives the order from gossip, without a quorum. If two disagree, both still reach the same server.
+package routes
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"slices"
+
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Route is one node's way to a shared engine.
+type Route struct {
+	Engine peer.EngineID
+	Node   *fsm.Node
+	Boot   uint64 // counts the starts of the node's agent
+	Status peer.Status
+	Active bool            // the node is not draining, on standby or stopping
+	Load   peer.EngineLoad // the node's last report; zero if there is none
+}
+
+// Reported reports whether the node has reported on the engine.
+func (r *Route) Reported() bool { return r.Load.Name != "" }
+
+// Gone reports whether gossip considers the node failed or stopped.
+func (r *Route) Gone() bool { return r.Status == peer.StatusFailed || r.Status == peer.StatusLeft }
+
+// Works reports whether the node found the engine healthy, or merely slow, at its last report.
+func (r *Route) Works() bool { return r.Load.Health == peer.Healthy || r.Load.Busy }
+
+// rank returns the route's drawbacks as bits, of which the worst is the highest.
+func (r *Route) rank() (bits int) {
+	for _, drawback := range []bool{
+		r.Gone(), !r.Reported(), !r.Works(), r.Load.Health == peer.Dead, !r.Active, r.Status != peer.StatusAlive, r.Load.NoReload,
+	} {
+		bits <<= 1
+		if drawback {
+			bits++
+		}
+	}
+	return bits
+}
+
+// compare puts the better route first. A hash decides between equal ones, which spreads the engines over the nodes.
+func compare(a, b Route) int {
+	hashA, hashB := sha256.Sum256([]byte(a.Engine)), sha256.Sum256([]byte(b.Engine))
+	return cmp.Or(cmp.Compare(a.rank(), b.rank()), bytes.Compare(hashA[:], hashB[:]))
+}
+
+// Table holds the routes of all shared engines by name, the best first. It is immutable, and may be nil.
+type Table map[string][]Route
+
+// Build returns the routes to some engines. gossip returns what is known of a node, or the zero Peer.
+func Build(engines []fsm.SharedEngine, nodes []*fsm.Node, gossip func(peer.ID) peer.Peer) Table {
+	t := Table{}
+	for _, e := range engines {
+		var all []Route
+		for _, n := range nodes {
+			p := gossip(n.ID)
+			load, _ := p.Load.Engine(e.Name)
+			// Just after a start of either agent, a node may have the engine's traces although its first report has not arrived.
+			expected := p.Load.Received.IsZero() && e.Application.Selects(n)
+			if !load.FromCluster && !expected {
+				continue
+			}
+			all = append(all, Route{
+				Engine: peer.MakeEngineID(n.ID, e.Name), Node: n, Boot: p.Boot, Status: cmp.Or(p.Status, peer.StatusUnknown), Load: load,
+				Active: n.State == peer.StateActive && p.Load.Refuses != peer.RefusesStopping,
+			})
+		}
+		slices.SortFunc(all, compare)
+		t[e.Name] = all
+	}
+	return t
+}
+
+// Has reports whether a name is that of a shared engine.
+func (t Table) Has(name string) bool {
+	_, shared := t[name]
+	return shared
+}
+
+// Owner returns the best route to a shared engine, or "" if there is none.
+func (t Table) Owner(name string) peer.EngineID {
+	if len(t[name]) == 0 {
+		return ""
+	}
+	return t[name][0].Engine
+}
+
+// IsSpare reports whether a name is that of a shared engine that a node does not own.
+func (t Table) IsSpare(node peer.ID, name string) bool {
+	return t.Has(name) && t.Owner(name).Node() != node
+}
+
+// Same reports whether two IDs lead to the same engine, whether or not that is shared.
+func (t Table) Same(a, b peer.EngineID) bool {
+	return a == b || a.Name() == b.Name() && t.Has(a.Name())
+}
+
+// All returns e and all other IDs that lead to its engine.
+func (t Table) All(e peer.EngineID) []peer.EngineID {
+	all := []peer.EngineID{e}
+	for _, r := range t[e.Name()] {
+		if r.Engine != e {
+			all = append(all, r.Engine)
+		}
+	}
+	return all
+}
+
+// Detour returns the route that a session should take instead of e, or nil if it should stay with e. avoided reports whether the caller
+// cannot use a node. Detour does not allocate.
+func (t Table) Detour(e peer.EngineID, avoided func(peer.ID) bool) *Route {
+	var own, best *Route
+	all := t[e.Name()]
+	for i := range all {
+		switch r := &all[i]; {
+		case r.Engine == e:
+			own = r
+		case best == nil && !r.Gone() && !avoided(r.Node.ID):
+			best = r
+		}
+	}
+	if best == nil || own == nil {
+		return best
+	}
+	if own.Gone() || avoided(own.Node.ID) {
+		// The other node may be the only one that cannot reach the server. It would move the session, so wait for this one to return.
+		if own.Works() && best.Load.Health == peer.Dead {
+			return nil
+		}
+		return best
+	}
+	relieves := best.Active && !own.Active
+	if best.Works() && (!own.Works() || relieves) {
+		return best
+	}
+	return nil
+}
+
+// AddOthers returns the load of an engine as a node has measured it, plus what reaches the engine through the other nodes.
+func (t Table) AddOthers(node peer.ID, load peer.EngineLoad) peer.EngineLoad {
+	for _, r := range t[load.Name] {
+		if r.Node.ID == node || r.Gone() || r.Load.Sessions == 0 {
+			continue
+		}
+		load.Usage.Work = addWork(load.Usage.Work, r.Load.Usage.Work)
+		// The node with more sessions knows better what one of them costs.
+		if r.Load.Sessions > load.Sessions {
+			load.Usage.SessionCost = r.Load.Usage.SessionCost
+		}
+		load.Sessions += r.Load.Sessions
+		load.InFlight += r.Load.InFlight
+		load.Documents = slices.Compact(slices.Sorted(slices.Values(slices.Concat(load.Documents, r.Load.Documents))))
+	}
+	return load
+}
+
+// addWork adds the requests and new sessions in b to a. It assumes that the requests through two nodes overlap at random.
+func addWork(a, b peer.Work) peer.Work {
+	overlap := a.Busy * b.Busy / 1000
+	a.Busy += b.Busy - overlap
+	a.Queue += b.Queue + overlap
+	a.Fresh += b.Fresh
+	return a
+}

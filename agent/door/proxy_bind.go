@@ -82,7 +82,9 @@ func (x *exchange) reopen(ctx context.Context, over balancer.Binding, tried []pe
 		return over, page.PageEnded
 	}
 	if over.Keyed() {
-		return x.findKey(ctx, over.Key, tried)
+		s := x.search(tried)
+		s.EndedOn = over.Engine
+		return x.findKey(ctx, over.Key, s)
 	}
 	// Each request searches for itself, because the search may have to wait for the owner, and the client may leave meanwhile.
 	former, pr := x.formerEngine(ctx, x.previousOf(over), tried)
@@ -111,7 +113,7 @@ func (x *exchange) relocate(
 	case x.resumes():
 		return b, x.refuseResume(b.Engine, why)
 	case b.Keyed(): // another door may have placed the key already
-		return x.findKey(ctx, b.Key, tried)
+		return x.findKey(ctx, b.Key, x.search(tried))
 	case b.Trace.Returns(): // the former engine had no reservation, and other requests may have been sent there too
 		return x.reopen(ctx, b, tried)
 	// Place these sessions without recording a move, because no other request needs to be redirected: a new session has no cookie yet, and

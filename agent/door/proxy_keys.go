@@ -98,23 +98,23 @@ func (x *exchange) bindKey(ctx context.Context, key session.ID) (balancer.Bindin
 	if b, ok := x.d.balancer.KnownKey(key); ok && !x.body.streamed() {
 		return b, nil
 	}
-	return x.findKey(ctx, key, nil)
+	return x.findKey(ctx, key, x.search(nil))
 }
 
 // findKey is like bindKey, but always asks the owners.
-func (x *exchange) findKey(ctx context.Context, key session.ID, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
+func (x *exchange) findKey(ctx context.Context, key session.ID, s balancer.Search) (balancer.Binding, *page.Problem) {
 	end, ok := x.beginWait()
 	defer end()
 	if !ok {
 		return balancer.Binding{}, page.OwnerUnreachable
 	}
-	w := x.placeRequest(key, x.d.wall(), session.OpenKey, tried)
+	w := x.placeRequest(key, x.d.wall(), session.OpenKey, s.Exclude)
 	if t, ok := x.cookies.current(); ok && x.hasIssuedKey() { // An unknown key may have been issued before the doors learned keys.
 		w.Former.Engine = t.Engine
 	} else if x.clientKey() == programKey { // A user's program is like another device of theirs.
-		w.Former = x.engineOfUser(ctx, tried)
+		w.Former = x.engineOfUser(ctx, s.Exclude)
 	}
-	return x.d.balancer.PlaceKey(ctx, w, x.search(tried), x.set.Session.IdleTimeout)
+	return x.d.balancer.PlaceKey(ctx, w, s, x.set.Session.IdleTimeout)
 }
 
 // learnKey makes a key that the engine has issued in a response lead to the request's session. The owner calls it before it forwards the

@@ -29,6 +29,7 @@ type Search struct {
 	Exclude []peer.EngineID
 	Only    func(peer.ID) bool // if set, it selects the owners to ask
 	Replace bool               // see session.Owner.Find
+	EndedOn peer.EngineID      // for PlaceKey: the engine whose node has just said that the key's session has ended, if any
 	// Hold says how long an owner may take to return. It is nil in a search for a user, which skips the owners that do not respond
 	// promptly. That may give a user sessions on several engines, so the one that was used last wins.
 	Hold  func(peer.EngineID) peers.Hold
@@ -81,8 +82,8 @@ func (lb *Balancer) Find(ctx context.Context, s Search) (*session.Found, *page.P
 		return nil, pr
 	}
 	dir := lb.cfg.Directory()
-	if len(all) == 0 {
-		all = lb.askAvoided(ctx, dir, s)
+	if !slices.ContainsFunc(all, func(f *session.Found) bool { return f.Accepts }) {
+		all = append(all, lb.askAvoided(ctx, dir, s)...)
 	}
 	return s.choose(dir, all), nil
 }
@@ -260,7 +261,9 @@ func (lb *Balancer) PlaceKey(ctx context.Context, w Request, s Search, idle time
 	if pr != nil {
 		return Binding{}, pr
 	}
-	if f != nil && f.Open {
+	// The routes of a shared engine may disagree for a moment. If one has refused the session, following the other would end there again.
+	disputed := f != nil && f.Engine.Name() == s.EndedOn.Name() && lb.cfg.Directory().Routes.Has(f.Engine.Name())
+	if f != nil && f.Open && !disputed {
 		found := keySession{key, f.Engine}
 		if linked, err := session.ParseID(f.Session); err == nil {
 			found.session = linked

@@ -35,10 +35,10 @@ func (lb *Balancer) keepers(dir *peers.Directory, s Search, all []routes.Route, 
 // is outdated or it cannot reach the engine.
 func knowsBetter(a, b *session.Found) bool {
 	switch {
-	case a.Open != b.Open:
-		return a.Open
 	case a.Accepts != b.Accepts:
 		return a.Accepts
+	case a.Open != b.Open:
+		return a.Open
 	}
 	return !a.Copy && b.Copy
 }
@@ -48,7 +48,8 @@ func knowsBetter(a, b *session.Found) bool {
 const avoidedGrace = 4
 
 // askAvoided asks the routes that this door has given up, if they are at least half of an engine's. It may then have been this node that
-// was frozen or cut off. It lacks the traces of that time, and users can arrive before gossip notices its return.
+// was frozen or cut off. It lacks the traces of that time and may take the engines for dead, and users can arrive before gossip notices
+// its return.
 func (lb *Balancer) askAvoided(ctx context.Context, dir *peers.Directory, s Search) []*session.Found {
 	var nodes []peer.ID
 	for _, all := range dir.Routes {

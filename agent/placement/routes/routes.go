@@ -136,8 +136,8 @@ func (t Table) Detour(e peer.EngineID, avoided func(peer.ID) bool) *Route {
 		return best
 	}
 	if own.Gone() || avoided(own.Node.ID) {
-		// The other node may be the only one that cannot reach the server. It would move the session, so wait for this one to return.
-		if own.Works() && best.Load.Health == peer.Dead {
+		// The other node may be the only one that cannot reach the server. It could move the session, so wait for this one to return.
+		if own.Works() && best.Reported() && !best.Works() {
 			return nil
 		}
 		return best

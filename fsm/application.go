@@ -305,7 +305,8 @@ func (c *PutApplication) apply(t *tx) *Error {
 	if err := checkOverlap(t.txn, &row); err != nil && !t.deferred {
 		return err
 	}
-	if err := t.checkSharedLimit(&row); err != nil {
+	others := slices.DeleteFunc(applicationsIn(t.txn), func(a *Application) bool { return a.Name == row.Name })
+	if err := checkSharedLimit(t.txn, t.now, append(others, &row)); err != nil && !t.deferred {
 		return err
 	}
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/hashicorp/go-memdb"
+
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -78,23 +80,25 @@ func (a *Application) listedSharedURLs() (urls []string) {
 	return urls
 }
 
-// checkSharedLimit rejects a version of an application that adds shared servers beyond the license's node limit.
-func (t *tx) checkSharedLimit(row *Application) *Error {
-	l, before := licenseOf(t.txn), applicationsIn(t.txn)
-	after := append(slices.DeleteFunc(slices.Clone(before), func(a *Application) bool { return a.Name == row.Name }), row)
-	needed := len(sharedServers(after))
-	if l == nil || needed <= len(sharedServers(before)) {
+// CheckSharedLimit returns an error if a change to the given applications would add shared servers beyond the license's node limit.
+func (v View) CheckSharedLimit(after []*Application) error {
+	return orNil(checkSharedLimit(v.txn, v.now, after))
+}
+
+func checkSharedLimit(txn *memdb.Txn, now Stamp, after []*Application) *Error {
+	l, needed := licenseOf(txn), len(sharedServers(after))
+	if l == nil || needed <= len(sharedServers(applicationsIn(txn))) {
 		return nil
 	}
-	for n := range each[*Node](t.txn, tableNodes) {
+	for n := range each[*Node](txn, tableNodes) {
 		// A node whose engines all become shared is about to free its place.
 		if n.Serves() && slices.ContainsFunc(n.Engines, func(name string) bool { return !isShared(after, name) }) {
 			needed++
 		}
 	}
-	if limit := l.Nodes(t.now); needed > limit {
-		return refuse(CodeLimit, "application %s: the license counts each server without an agent as a node, and allows %d, but %d are "+
-			"needed: name fewer servers, or put a node with engines on standby", row.Name, limit, needed)
+	if limit := l.Nodes(now); needed > limit {
+		return refuse(CodeLimit, "the license counts each server without an agent as a node, and allows %d, but %d are "+
+			"needed: name fewer servers, or put a node with engines on standby", limit, needed)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -40,5 +41,12 @@ func (r *recorder) sharedEngines(raised bool) {
 		urls = append(urls, fmt.Sprint("url", i))
 	}
 	r.no(put(urls...))
-	r.ok(put(urls[1:]...), &RemoveApplication{Name: "far"})
+	transaction := func(commands ...Command) Command {
+		_, commit, err := NewTransaction(r.f.View().ConfigurationVersion(), commands)
+		testkit.OK(r.t, err)
+		return commit
+	}
+	r.no(transaction(put(urls...)))
+	r.ok(transaction(put(urls...), put(urls[1:]...))) // Only the result of a transaction must fit.
+	r.ok(&RemoveApplication{Name: "far"})
 }

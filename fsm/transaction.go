@@ -201,7 +201,11 @@ func (c *CommitTransaction) apply(t *tx) *Error {
 	if !ok {
 		return refuse(CodeInvalid, "the transaction is incomplete, so nothing was applied")
 	}
-	if err := v.Draft().finish(commands); err != nil {
+	draft := v.Draft()
+	if err := draft.finish(commands); err != nil {
+		return err
+	}
+	if err := checkSharedLimit(t.txn, t.now, applicationsIn(draft.t.txn)); err != nil { // The draft has no license.
 		return err
 	}
 	// Delete the staged parts of all transactions. This commit changes the configuration version, so the others can no longer commit.

@@ -12,7 +12,6 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement/document"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // chosenKey begins a key that a client has sent, so that it never equals one that the door has made.

@@ -44,6 +44,9 @@ func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out Engine
 		old := before.Application(a.Name)
 		return len(a.EngineURLs) == 0 || a.DefinesSameEngines(old) && sameNodes(before, after, old, a)
 	})
+	if err := before.CheckSharedLimit(after.Applications()); err != nil {
+		return out, err
+	}
 	if err := checkSharedNames(c, r.Overview.State(before), after); err != nil {
 		return out, err
 	}

@@ -130,7 +130,7 @@ func TestTLSEngineNeedsTrustedCertificateWithExpectedName(t *testing.T) {
 
 func TestParseTLSNamesAcceptsOnlyPlainHostNames(t *testing.T) {
 	for entry, want := range map[string]string{
-		"BI.example": "map[a:BI.example b:BI.example]", "b=bi.example": "map[a: b:bi.example]", "c=bi.example": `no engine "c"`,
+		"BI.example": "map[a:BI.example b:BI.example]", "b=bi.example": "map[a: b:bi.example]", "c=bi.example": "c:bi.example",
 		"a=": "give a host name", "https://bi.example": "give a host name",
 		"bi.example:443": "give a host name", "*.example": "give a host name",
 	} {

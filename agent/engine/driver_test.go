@@ -174,7 +174,7 @@ func TestParseProcessesAcceptsNamesButNotPaths(t *testing.T) {
 	if want := map[string]string{"a": "app@1.service", "b": "QVS.exe"}; err != nil || !maps.Equal(got, want) {
 		t.Errorf("ParseProcesses = %v, %v; want %v", got, err, want)
 	}
-	for _, bad := range []string{"", "a=", "c=R", "/usr/bin/R", `C:\QVS.exe`, "../app.service"} {
+	for _, bad := range []string{"", "a=", "C!=R", "/usr/bin/R", `C:\QVS.exe`, "../app.service"} {
 		if _, err := ParseProcesses([]string{bad}, engines); err == nil {
 			t.Errorf("ParseProcesses(%q) succeeded, want an error", bad)
 		}

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Follows docs/operate/upgrade.md on three Debian machines with systemd, while users work through HAProxy and a task runs: an upgrade
-# from 0.4.0, an upgrade with one command, needrestart, a broken node, and a reboot of each node. It needs root,
+# from 0.4.0, an upgrade with one command, a total deadline, needrestart, a broken node, and a reboot of each node. It needs root,
 # debootstrap and a cgroup2 mount.
 #
 #   ./scripts/e2e/restart/run.sh                   with a package built from the last commit
@@ -181,6 +181,25 @@ one_command() {
   expect "the warning ends" retry 90 fails says 'restart --all' 1 usher status
 }
 
+# Without --total, each node would wait half an hour for its page. The timeout only guards against that.
+total_deadline() {
+  local n
+  step total deadline
+  for n in 1 2 3; do
+    # Like a browser, the client reconnects, so every door has an open page when its turn comes.
+    curl -sN --retry 999 --retry-delay 1 --retry-all-errors -o "$work/stream-$n" -H 'Host: wiki' "http://10.0.0.$n:8080/stream" &
+    helpers+=($!)
+    expect "a page is open at n$n" soon test -s "$work/stream-$n"
+  done
+  expect "--total alone ends the wait" guest 1 timeout 10m usher node restart --all --yes --total 45s
+  cp "$work/said" "$work/total"
+  grep 'warning\|disconnected' "$work/total"
+  expect "it announces the pages" grep -q 'may end 3 open pages' "$work/total"
+  expect "it reports them" grep -q '3 nodes restarted; [1-9] open page' "$work/total"
+  kill "${helpers[@]: -3}" || true
+  expect "all nodes are active" soon active_nodes
+}
+
 reboots() {
   local n
   for n in 2 3 1; do
@@ -241,6 +260,7 @@ inside() {
   with_users from-release from_release
   with_users one-command one_command
   with_users reboots reboots
+  total_deadline
   updates
   broken_node
 }

@@ -56,8 +56,9 @@ type runFiles struct {
 	// The task names neither the library nor a document in it. Changes may be any program's, so they are reported and never reverted.
 	implicit bool
 
-	origins map[folder.Stat]bool   // see noteOrigins; nil unless there can be deliveries
-	arrived map[string]folder.File // guarded by replica.mu: see arrivals
+	origins     map[folder.Stat]bool   // see noteOrigins; nil unless there can be deliveries
+	arrived     map[string]folder.File // guarded by replica.mu: see arrivals
+	redelivered map[string]bool        // guarded by replica.mu: see isRedelivered
 
 	before folder.Listing         // set under replica.runsMu
 	kept   map[string]folder.File // versions that the run may overwrite

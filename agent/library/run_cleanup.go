@@ -102,6 +102,7 @@ func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 		return err
 	}
 	p.keeping = p.f.NewKeeping()
+	p.keepSuperseded()
 	return p.finish(p.takeBack(wrote), paths, last)
 }
 

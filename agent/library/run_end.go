@@ -88,6 +88,7 @@ func (p *runFiles) undo(ctx context.Context) error {
 	defer p.restoreDirs()
 	p.keeping = p.f.NewKeeping()
 	p.awaitConsumed(ctx)
+	p.keepSuperseded()
 	entries, err := p.undoTree(ctx, p.keeping.Aside)
 	if err != nil {
 		return err
@@ -99,19 +100,30 @@ func (p *runFiles) undo(ctx context.Context) error {
 	return p.finish(p.withEarlierTimes(p.takeBack(wrote)), slices.Concat(wrote, strays, entries), p.r.shared.Load())
 }
 
-// takeBack returns a function that installs versions over the files of a failed run, and keeps those files. The ones that are not in
-// output are set aside, and so are all in a shared folder, where the run's changes cannot be told from those of users.
+// takeBack returns a function that installs versions over the files of a failed run, and keeps those files.
 func (p *runFiles) takeBack(output []string) putFunc {
 	output = slices.Sorted(slices.Values(output))
 	return func(files []folder.File) ([]folder.File, error) {
 		for i := range files {
-			files[i].KeepIn = p.keeping.Aside
-			if _, isOutput := slices.BinarySearch(output, files[i].Path); isOutput && !p.r.shared.Load() {
-				files[i].KeepIn = p.keeping.Undone
-			}
+			_, isOutput := slices.BinarySearch(output, files[i].Path)
+			files[i].KeepIn = p.placeFor(files[i].Path, isOutput)
 		}
 		return p.putOver(files)
 	}
+}
+
+// placeFor returns the directory that keeps a file which is taken back.
+func (p *runFiles) placeFor(path string, isOutput bool) string {
+	_, ofOther := p.f.OfOtherOwner(path)
+	switch {
+	case !isOutput:
+		return p.keeping.Aside
+	case !p.r.shared.Load():
+		return p.keeping.Undone
+	case ofOther && p.origins != nil: // A program creates no such files, so they cannot pile up.
+		return p.keeping.Aside
+	}
+	return p.keeping.Shared
 }
 
 // keptNote names the places of the files that were taken back.
@@ -123,6 +135,9 @@ func (p *runFiles) keptNote() (notes []string) {
 	begin := fmt.Sprintf("library %s: files were taken back, and %s", p.r.name, nameOf(n.View(), n.Self))
 	if dir := p.f.Place(p.keeping.Undone); dir != "" {
 		notes = append(notes, begin+" keeps them for a week, as far as space allows, in "+dir)
+	}
+	if dir := p.f.Place(p.keeping.Shared); dir != "" {
+		notes = append(notes, begin+" has set them aside, as far as space allows, in "+dir)
 	}
 	if dir := p.f.Place(p.keeping.Aside); dir != "" {
 		notes = append(notes, begin+" has set them aside in "+dir)

@@ -25,7 +25,7 @@ func fileID(is folder.Stat) folder.Stat {
 
 // noteOrigins records the declared files as they are before a program works, given their metadata by path.
 func (p *runFiles) noteOrigins(stats map[string]folder.Stat) {
-	p.origins = map[folder.Stat]bool{}
+	p.origins, p.redelivered = map[folder.Stat]bool{}, map[string]bool{}
 	for path, file := range p.kept {
 		if !file.Deleted {
 			p.origins[fileID(stats[path])] = true
@@ -33,14 +33,58 @@ func (p *runFiles) noteOrigins(stats map[string]folder.Stat) {
 	}
 }
 
-// isDelivery reports whether another user has created a file at a path that had none when the run began. A declared file that has only
-// been moved there keeps its owner, but is no delivery. Other goroutines than the run's hold r.runsMu.
+// isDelivery reports whether the file at a path is a new one of another user. A declared file that has only been moved or edited keeps its
+// owner, but is no delivery. Other goroutines than the run's hold r.runsMu.
 func (p *runFiles) isDelivery(path string) bool {
-	if was, had := p.kept[path]; p.origins == nil || had && !was.Deleted {
+	if p.origins == nil {
 		return false
 	}
 	is, other := p.f.OfOtherOwner(path)
-	return other && !p.origins[fileID(is)]
+	if !other || p.origins[fileID(is)] {
+		return false
+	}
+	return !p.had(path) || p.f.IsCreatedDuring(p.fence, path)
+}
+
+// had reports whether a declared path had a file when the run began.
+func (p *runFiles) had(path string) bool {
+	was, ok := p.kept[path]
+	return ok && !was.Deleted
+}
+
+// noteDelivery tells the runs that the watcher is about to publish a file that none of them has reserved.
+func (r *replica) noteDelivery(path string) {
+	r.runsMu.RLock()
+	defer r.runsMu.RUnlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, p := range r.runs {
+		if p.origins != nil && p.had(path) {
+			p.redelivered[path] = true
+		}
+	}
+}
+
+// isRedelivered reports whether a delivery has been published in place of a file that the run began with.
+func (p *runFiles) isRedelivered(path string) bool {
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+	return p.redelivered[path]
+}
+
+// keepSuperseded sets aside the files that a failed run cannot put back, because deliveries have taken their names. The next attempt will
+// not see them, so an operator must.
+func (p *runFiles) keepSuperseded() {
+	for path, was := range p.kept {
+		isSuperseded := p.had(path) && (p.isRedelivered(path) || p.isDelivery(path))
+		if !isSuperseded {
+			continue
+		}
+		err := p.f.KeepCopy(was, p.keeping.Aside)
+		if err != nil { // The other files must be restored anyway.
+			p.r.log.Warn().Err(err).Str("task", p.task).Str("file", path).Msg("cannot set aside a file that was replaced during a failed run")
+		}
+	}
 }
 
 // isReserved reports whether a local change to a path may be a run's output, which only that run may publish. The caller holds r.runsMu.

@@ -64,6 +64,104 @@ func TestImporterConsumesADeliveryOnlyIfItSucceeds(t *testing.T) {
 	}
 }
 
+func TestDeliveryUnderAConsumedNameIsPublished(t *testing.T) {
+	for name, test := range map[string]struct{ published, consumed, succeeds, stops bool }{
+		"fails at once":            {},
+		"fails later":              {published: true},
+		"consumes it and fails":    {published: true, consumed: true},
+		"consumes it and succeeds": {published: true, consumed: true, succeeds: true},
+		"succeeds":                 {succeeds: true},
+		"agent stops":              {stops: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			skipWithoutCreationTimes(t)
+			withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
+				saveAsPerson(t, a.dir, "in/order.csv", "first")
+				run := a.beginProgram("documents/in/*")
+				a.unlink("in/order.csv")
+				if test.stops {
+					a.stop()
+				}
+				a.tick()
+				saveAsPerson(t, a.dir, "in/order.csv", "second")
+				if test.published {
+					sleepAndSettle(10 * time.Second)
+					b.wantFiles("in/order.csv", "second")
+				}
+				if test.consumed {
+					a.unlink("in/order.csv")
+				}
+				var output string
+				var err error
+				if test.stops {
+					a.start(a.c)
+				} else {
+					output, err = a.endProgram(run, test.succeeds, false)
+				}
+				testkit.OK(t, err)
+				sleepAndSettle(time.Minute)
+				want := "second"
+				if test.consumed && test.succeeds {
+					want = ""
+				}
+				a.wantFiles("in/order.csv", want)
+				b.wantFiles("in/order.csv", want)
+				kept := textsAtPlaces(t, output+strings.Join(a.changes.notes, "\n"))
+				if slices.Contains(kept, "first") == test.succeeds {
+					t.Errorf("the run has set aside %q, want the first order only after a failure", kept)
+				}
+			})
+		})
+	}
+}
+
+func skipWithoutCreationTimes(t *testing.T) {
+	var s unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, t.TempDir(), 0, unix.STATX_BTIME, &s)
+	if err != nil || s.Mask&unix.STATX_BTIME == 0 {
+		t.Skip("the file system does not record when a file was created")
+	}
+}
+
+func TestFileThatAProgramEditsIsItsOutputDespiteItsOwner(t *testing.T) {
+	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
+		saveAsPerson(t, a.dir, "in/all.csv", "head")
+		run := a.beginProgram("documents/in/*")
+		a.tick()
+		testkit.OK(t, os.WriteFile(a.at("in/all.csv"), []byte("head and half a row"), 0))
+		sleepAndSettle(time.Minute)
+		b.wantFiles("in/all.csv", "head")
+		run.Close(false)
+		a.wantFiles("in/all.csv", "head")
+	})
+}
+
+func TestFailedOutputInAWritableLibraryHasALimitOfSpace(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 1, Least: 1})
+		a := c.machine(1)
+		a.space = func(string) (int64, int64, error) { return 4 << 20, 0, nil }
+		a.start(c)
+		c.awaitReplicas(1)
+		sleepAndSettle(time.Minute)
+		large := strings.Repeat("x", 1<<20)
+		a.write(".usher/aside/1999-01-01T00.00.00Z000000/out/conflict", large)
+		saveAsPerson(t, a.dir, "out/edited", "old")
+		run := a.beginProgram("documents/out/*")
+		a.write("out/export", large)
+		a.write("out/small", "the only copy")
+		saveAsPerson(t, a.dir, "out/edited", large)
+		run.Close(false)
+		sleepAndSettle(time.Minute)
+		for name, want := range map[string]int{"export": 0, "small": 1, "edited": 1, "conflict": 1} {
+			if kept, _ := filepath.Glob(a.at(".usher/aside/*/out/" + name)); len(kept) != want {
+				t.Errorf("%s is kept as %q, want %d copies", name, kept, want)
+			}
+		}
+	})
+}
+
 func TestFileThatAProgramMovesIsItsOutputDespiteItsOwner(t *testing.T) {
 	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
 		saveAsPerson(t, a.dir, "in/order.csv", "order")

@@ -235,7 +235,8 @@ func (p *runFiles) take(ctx context.Context, wrote []string, now folder.Listing)
 	for _, path := range wrote {
 		was, there := p.kept[path]
 		_, isFile := now.Files[path]
-		if file, ok := arrived[path]; ok && !there && !isFile {
+		isConsumed := !isFile && (!there || p.isRedelivered(path))
+		if file, ok := arrived[path]; ok && isConsumed {
 			was, there = file, !file.Deleted
 		}
 		row := v.File(p.r.id, path)

@@ -265,6 +265,7 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 		p.result.idle = true
 		return false, nil
 	}
+	w.r.noteDelivery(p.Path)
 	p.result.taken = p.file
 	p.change.Deleted = false
 	p.change.Content, p.change.Size = fsm.Content(p.file.Content), p.file.Size

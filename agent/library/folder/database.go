@@ -211,11 +211,11 @@ func (f *Folder) List(enter func(dir string) bool) (names []string, err error) {
 // SetAsideDatabase moves a database and its side files to one directory below aside, where they can be opened together.
 func (f *Folder) SetAsideDatabase(name string) error { return f.setAsideDatabase(name, "") }
 
-// setAsideDatabase is SetAsideDatabase with a File.KeepIn. It never uses undone, which could delete a journal without its database.
+// setAsideDatabase is SetAsideDatabase with a File.KeepIn. It uses Keeping.Aside, because a limit could delete only the journal.
 func (f *Folder) setAsideDatabase(name, keepIn string) error {
 	to := asideName(f.cfg.Now(), name)
 	if keepIn != "" {
-		to = path.Join(aside, path.Base(keepIn), name)
+		to = path.Join(aside, strings.TrimSuffix(path.Base(keepIn), outputSuffix), name)
 	}
 	if err := f.root.MkdirAll(path.Dir(to), 0o700); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -68,6 +69,13 @@ func (f *Folder) RunBegan(fence uint64) (time.Time, error) {
 		return time.Time{}, err
 	}
 	return info.ModTime(), nil
+}
+
+// IsCreatedDuring reports whether a file was certainly created after BeginRun. Its inode number cannot show that, because a new file
+// often gets the number of one that has just been deleted.
+func (f *Folder) IsCreatedDuring(fence uint64, name string) bool {
+	began, err := f.RunBegan(fence)
+	return err == nil && createdAt(filepath.Join(f.cfg.Dir, onDisk(name))).After(began)
 }
 
 // BegunRuns returns the patterns of all unfinished runs, by fencing token.
@@ -259,6 +267,17 @@ func (f *Folder) Discard(special, dirs []string, keepIn string) (err error) {
 		f.removeFolder(dir)
 	}
 	return err
+}
+
+// KeepCopy copies a version that is no longer at its path to keepIn.
+func (f *Folder) KeepCopy(file File, keepIn string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	temp := swap + "/" + file.Content.String() + copying // After a crash, the next start removes it.
+	if err := f.copyContent(file.Content, temp); err != nil {
+		return err
+	}
+	return errors.Join(f.syncFile(temp), f.keepAs(temp, path.Join(keepIn, file.Path)))
 }
 
 // RestoreDir creates a directory, unless a file has taken its place or that of a parent.

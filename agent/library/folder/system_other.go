@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"time"
 )
 
 func exchangeFiles(*os.File, string, *os.File, string) error { return errors.ErrUnsupported }
@@ -21,6 +22,9 @@ func isReadOnly(string) bool { return false }
 func delayWriters(context.Context, *os.File) (admit func() bool) { return func() bool { return false } }
 
 func syncSystem(string) error { return errors.ErrUnsupported }
+
+// createdAt returns the zero time, because programs can set a file's time of creation on this system.
+func createdAt(string) time.Time { return time.Time{} }
 
 // notifier reports no events on this system, so changes are found by periodic scans alone.
 type notifier struct{}

@@ -11,21 +11,28 @@ import (
 )
 
 // Undoing a run deletes nothing, because a file that the run wrote may be the only copy of what it has fetched. Files that are certainly
-// the run's go below undone, where they expire. Those that may be a person's are set aside, and stay until an operator deletes them.
+// the run's go below undone, where they expire. Those that may be a person's are set aside, where a warning reports them, and do not
+// expire. But the declared files in both places share a limit of space, because a task may fail every minute.
 
 const (
 	keepUndoneFor = 7 * 24 * time.Hour
 	undoneShare   = 10       // undone may use one in this many of the bytes that would be free without it
 	leastUndone   = 64 << 10 // the size with which a smaller file counts, which limits the number of files
+
+	outputSuffix = "-output" // ends the name of Keeping.Shared; to earlier releases, that is an ordinary directory below aside
 )
 
 // Keeping names the directories for the files that undoing one run takes back. They are values for File.KeepIn.
-type Keeping struct{ Aside, Undone string }
+type Keeping struct {
+	Aside  string // for files that only an operator may delete
+	Shared string // for declared files of a shared folder, which stay as far as space allows
+	Undone string // for other declared files, which also expire
+}
 
 // NewKeeping returns unused directories. They are created with their first file.
 func (f *Folder) NewKeeping() Keeping {
 	dir := asideName(f.cfg.Now(), "")
-	return Keeping{Aside: dir, Undone: path.Join(undone, path.Base(dir))}
+	return Keeping{Aside: dir, Shared: dir + outputSuffix, Undone: path.Join(undone, path.Base(dir))}
 }
 
 // Place returns the path on this machine of one of a Keeping's directories, or "" if it has no files.
@@ -36,7 +43,7 @@ func (f *Folder) Place(dir string) string {
 	return filepath.Join(f.Dir(), dir)
 }
 
-// undoneFile is a file below undone.
+// undoneFile is a file that counts toward the limit of space.
 type undoneFile struct {
 	name string
 	size int64
@@ -46,34 +53,42 @@ type undoneFile struct {
 func (f *Folder) ExpireUndone() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	dirs, err := fs.ReadDir(f.root.FS(), undone)
+	expiring, err := fs.Glob(f.root.FS(), undone+"/*")
 	if err != nil {
-		return ignore(err, fs.ErrNotExist)
+		return err
 	}
+	shared, err := fs.Glob(f.root.FS(), aside+"/*"+outputSuffix)
 	var files []undoneFile
-	for _, dir := range dirs {
-		name := undone + "/" + dir.Name()
-		if at, ok := timeOfAside(dir.Name()); ok && f.cfg.Now().Sub(at) > keepUndoneFor {
-			f.cfg.Log.Info().Str("kept", name).Msg("deleting the files of a run that failed a week ago")
-			err = errors.Join(err, f.root.RemoveAll(name))
+	for _, dir := range expiring {
+		if at, ok := timeOfAside(path.Base(dir)); ok && f.cfg.Now().Sub(at) > keepUndoneFor {
+			f.cfg.Log.Info().Str("kept", dir).Msg("deleting the files of a run that failed a week ago")
+			err = errors.Join(err, f.root.RemoveAll(dir))
 			continue
 		}
-		err = errors.Join(err, fs.WalkDir(f.root.FS(), name, func(name string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() {
-				return nil //nolint:nilerr // what cannot be listed is deleted with its directory
-			}
-			info, err := d.Info()
-			if err == nil {
-				files = append(files, undoneFile{name, max(info.Size(), leastUndone)})
-			}
-			return ignore(err, fs.ErrNotExist)
-		}))
+		files = append(files, f.undoneIn(dir)...)
+	}
+	for _, dir := range shared {
+		files = append(files, f.undoneIn(dir)...)
 	}
 	for _, file := range beyondShare(files, f.FreeSpace()) {
 		f.cfg.Log.Warn().Str("kept", file.name).Msg("deleting a file of a failed run, because such files use too much of the disk")
 		err = errors.Join(err, f.root.Root.Remove(file.name))
 	}
 	return err
+}
+
+// undoneIn returns the files below dir, as far as they can be listed.
+func (f *Folder) undoneIn(dir string) (files []undoneFile) {
+	entries, _ := fs.ReadDir(f.root.FS(), dir)
+	for _, e := range entries {
+		name := dir + "/" + e.Name()
+		if e.IsDir() {
+			files = append(files, f.undoneIn(name)...)
+		} else if info, err := e.Info(); err == nil {
+			files = append(files, undoneFile{name, max(info.Size(), leastUndone)})
+		}
+	}
+	return files
 }
 
 // beyondShare returns the files that must go, given in order of age. The largest go first, so that one failing export cannot push out

@@ -165,3 +165,23 @@ func TestRestoreKeepsProvidersGrantsAndSecrets(t *testing.T) {
 		}
 	})
 }
+
+func TestRestartDoesNotRecordAnOpeningAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, twoEngines(t))
+		n, b := c.Node(1), c.NewBrowser(c.Node(1))
+		c.Settle()
+		b.Get("/doc/sales")
+		n.Stop()
+		n.Start()
+		c.Settle()
+		b.Get("/doc/people")
+		b.Get("/doc/sales")
+		time.Sleep(3 * time.Second)
+		l, err := n.API().Accesses(t.Context(), api.AccessFilter{Kind: api.AccessOpened})
+		if err != nil || len(l.Items) != 2 || l.Items[0].Document != "people" {
+			t.Errorf("the openings are %+v, %v; want one of people, and an earlier one of sales", l.Items, err)
+		}
+	})
+}

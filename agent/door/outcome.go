@@ -223,7 +223,7 @@ func (d *Door) recordOpening(r *session.Session, document string) {
 	}
 	a := audit.Record{
 		Kind: audit.Opened, User: user, Document: document, Application: d.settings().OfEngine(r.Engine.Name()).Application.Name,
-		Session: r.ID.Short(),
+		Session: r.ID.Short(), Adopted: r.Adopted(),
 	}
 	if client.IsValid() {
 		a.Client = client.String()

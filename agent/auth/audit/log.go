@@ -61,6 +61,8 @@ type Log struct {
 	day   string // date of the current file; "" before the first write
 	size  int64  // size of that file
 	last  string // time of its last line
+
+	earlier map[opening]bool // see isRepeated; nil while it is not loaded
 }
 
 // New returns a Log. It does not access the disk.
@@ -109,6 +111,7 @@ func (l *Log) Run(ctx context.Context) error {
 		case <-expiry.C:
 			l.flush() // Write any pending count of lost records.
 			l.removeOld()
+			l.earlier = nil // Most sessions return within seconds of a start.
 		case <-ctx.Done():
 			l.flush()
 			return nil
@@ -122,6 +125,7 @@ func (l *Log) flush() {
 	rows, lost := l.queue, l.lost
 	l.queue, l.lost = nil, 0
 	l.mu.Unlock()
+	rows = slices.DeleteFunc(rows, l.isRepeated)
 	limits := l.cfg.Limits()
 	if lost > 0 {
 		at := l.cfg.Now()
@@ -149,6 +153,27 @@ func (l *Log) flush() {
 	default:
 		l.cfg.Notice("")
 	}
+}
+
+// opening identifies a record of kind Opened.
+type opening struct{ session, user, document string }
+
+// maxEarlier is how many of the latest openings isRepeated searches.
+const maxEarlier = 20_000
+
+// isRepeated reports whether an earlier process of the agent has recorded the same opening.
+func (l *Log) isRepeated(r Record) bool {
+	if !r.Adopted {
+		return false
+	}
+	if l.earlier == nil {
+		l.earlier = map[opening]bool{}
+		found, _ := l.Find(Query{Kind: Opened, Most: maxEarlier}) //nolint:errcheck // the openings are then recorded again
+		for _, was := range found.Records {
+			l.earlier[opening{was.Session, was.User, was.Document}] = true
+		}
+	}
+	return l.earlier[opening{r.Session, r.User, r.Document}]
 }
 
 // write appends records to the files for their days, and returns the number that were dropped.

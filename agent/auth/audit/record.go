@@ -35,6 +35,9 @@ type Record struct {
 	Client      string    `json:"client,omitempty"`  // the user's address
 	Session     string    `json:"session,omitempty"` // short form of the session ID
 	Reason      string    `json:"reason,omitempty"`  // why access was denied or something ended, or what allowed the sign-in
+
+	// Adopted means that the session was open before this agent started. Its opening is dropped if the log already has it.
+	Adopted bool `json:"-"`
 }
 
 // maxText limits the length in bytes of the fields that clients control.

@@ -495,6 +495,9 @@ const (
 
 var documentSeed = maphash.MakeSeed()
 
+// Adopted reports whether the session was open before this agent started.
+func (r *Session) Adopted() bool { return r.adopted }
+
 // hasOpened reports whether the engine has served a document in this session.
 func (r *Session) hasOpened(document []byte) bool {
 	for i := range r.documents {

@@ -58,6 +58,8 @@ type AppNode struct {
 	Processes int    `json:"processes"`
 	Users     int    `json:"users"`
 	Bytes     int64  `json:"bytes"`
+
+	CPUPercent int `json:"cpu_percent,omitempty"` // the average over about 10 seconds; 100 is one core
 }
 
 // Apps is the response to GET /v1/apps.

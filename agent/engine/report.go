@@ -62,8 +62,9 @@ type DocumentReport struct {
 	Key   string `json:"key"`
 	Bytes int64  `json:"bytes"`
 
-	Processes int `json:"processes,omitempty"` // for engines that run each document in its own processes
-	Users     int `json:"users,omitempty"`     // number of users of the document's processes
+	Processes  int `json:"processes,omitempty"`   // for engines that run each document in its own processes
+	Users      int `json:"users,omitempty"`       // number of users of the document's processes
+	CPUPercent int `json:"cpu_percent,omitempty"` // their recent use of the CPU; 100 is one core
 }
 
 // Permille returns the load that the engine reports, from 0 to 1000, or -1 if it reports none. peer.EngineLoad uses the same form.

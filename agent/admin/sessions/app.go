@@ -114,7 +114,7 @@ func appStates(st engine.Status, only string) map[string]api.AppNode {
 	}
 	for _, d := range st.Report.Documents {
 		if n, ok := out[d.Key]; ok {
-			n.Processes, n.Users, n.Bytes = d.Processes, d.Users, d.Bytes
+			n.Processes, n.Users, n.Bytes, n.CPUPercent = d.Processes, d.Users, d.Bytes, max(d.CPUPercent, 0)
 			out[d.Key] = n
 		}
 	}

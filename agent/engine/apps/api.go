@@ -152,7 +152,7 @@ func (s *Server) getLoad(*http.Request) any {
 	// Scale the load so that 95% is reported as saturated, as the process driver does.
 	r.LoadPermille = new(min(int(s.load/0.95*100)*10, 1000))
 	for _, a := range s.apps {
-		d, users := engine.DocumentReport{Key: a.name, Processes: len(a.processes)}, a.users(time.Now())
+		d, users := engine.DocumentReport{Key: a.name, Processes: len(a.processes), CPUPercent: int(a.cores * 100)}, a.users(time.Now())
 		for _, p := range a.processes {
 			d.Bytes, d.Users = d.Bytes+p.bytes, d.Users+users[p]
 		}

@@ -72,6 +72,7 @@ type app struct {
 	killText    string     // which of these it was
 
 	size        int64       // the memory of its largest process, when it last had one that was ready
+	cores       float64     // how many cores its processes use, averaged like Server.load
 	blocks      []time.Time // when the last blocks ended
 	spreadUntil time.Time   // until when it counts as often blocked
 

@@ -423,7 +423,9 @@ func (s *Server) maintain() {
 			seconds := 0.0
 			s.room = spareBytes(free, total, s.load, s.apps)
 			for _, a := range s.apps {
-				seconds += a.account(usage, now)
+				used := a.account(usage, now)
+				seconds += used
+				a.cores += (used/max(now.Sub(before), time.Millisecond).Seconds() - a.cores) / 10
 				s.adjust(a, now)
 			}
 			s.adjustBuilds(usage, now)

@@ -160,3 +160,15 @@ func TestScheduledReloadWaitsForThePagesOfAnAppWithData(t *testing.T) {
 		})
 	}
 }
+
+func TestLoadReportSaysWhichAppUsesTheCPU(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.startSingle("like R")
+		w.wait(time.Second / 2) // The usage must not change at the moment of a measurement.
+		w.burn(2 * time.Minute)
+		w.wait(time.Minute)
+		w.has(w.api("GET", "load", ""), `"cpu_percent":33`)
+		w.wait(2 * time.Minute)
+		w.has(w.api("GET", "load", ""), "!cpu_percent")
+	})
+}

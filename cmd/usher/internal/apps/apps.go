@@ -87,9 +87,10 @@ func list(c *command.Call) error {
 		var failures []string
 		for _, a := range l.Items {
 			var versions []string
-			processes, users := 0, 0
+			processes, users, cpu := 0, 0, 0
 			for _, n := range a.Nodes {
-				if processes, users = processes+n.Processes, users+n.Users; n.Version != "" && !slices.Contains(versions, n.Version) {
+				processes, users, cpu = processes+n.Processes, users+n.Users, cpu+n.CPUPercent
+				if n.Version != "" && !slices.Contains(versions, n.Version) {
 					versions = append(versions, n.Version)
 				}
 				if n.Error != "" {
@@ -98,14 +99,14 @@ func list(c *command.Call) error {
 			}
 			d := a.Deployments[0]
 			rows = append(rows, []string{
-				a.Name, strings.Join(versions, " "), fmt.Sprint(processes), fmt.Sprint(users), c.RelativeTime(d.At), author(d), a.URL,
-				output.Audience(a.OpenTo),
+				a.Name, strings.Join(versions, " "), fmt.Sprint(processes), fmt.Sprint(users), fmt.Sprint(cpu, "%"),
+				c.RelativeTime(d.At), author(d), a.URL, output.Audience(a.OpenTo),
 			})
 		}
 		for _, e := range l.Engines {
 			engines = append(engines, []string{output.NodeName(e.Node), e.Isolation})
 		}
-		o.Table([]string{"APP", "VERSION", "PROCESSES", "USERS", "DEPLOYED", "BY", "ADDRESS", "ACCESS"}, rows)
+		o.Table([]string{"APP", "VERSION", "PROCESSES", "USERS", "CPU", "DEPLOYED", "BY", "ADDRESS", "ACCESS"}, rows)
 		o.Line("")
 		o.Section([]string{"NODE", "ISOLATION"}, engines)
 		if len(l.Without) > 0 {

@@ -62,6 +62,8 @@ type Provider struct {
 
 	// LocalUsers names the local users who can sign in, whatever Allow says. It is set for a local provider and for a directory in use.
 	LocalUsers []string `json:"local_users,omitempty"`
+	// JWTIssuers names the issuers whose tokens sign_in.jwt admits, whatever Allow says. It is set for the provider in use.
+	JWTIssuers []string `json:"jwt_issuers,omitempty"`
 }
 
 // ProviderTestUser is the optional body of POST /v1/providers/{name}/test. It names a user to look up in a directory.

@@ -259,7 +259,10 @@ func TestLocalUsersAreNamedAndKeepTheirProviderBesideADirectory(t *testing.T) {
 		client, ctx := c.Node(1).API(), t.Context()
 		directory := api.ProviderSpec{Kind: "ldap", URLs: []string{"ldap://127.0.0.1"}, Allow: []string{"group:staff"}}
 		c.succeeds(client.PutProvider(ctx, "corp", api.ProviderChange{ProviderSpec: directory}))
-		c.succeeds(client.SetSetting(ctx, "sign_in.provider", "corp"))
+		set, err := client.SetSetting(ctx, "sign_in.provider", "corp")
+		if err != nil || !strings.Contains(fmt.Sprint(set.Warnings), ": ada;") {
+			t.Errorf("choosing the directory warns %q (%v), want ada named", set.Warnings, err)
+		}
 		c.Settle()
 		if p, err := client.Provider(ctx, "corp"); err != nil || !slices.Equal(p.LocalUsers, []string{"ada"}) {
 			t.Errorf("the directory has the local users %q (%v), want ada", p.LocalUsers, err)
@@ -269,13 +272,28 @@ func TestLocalUsersAreNamedAndKeepTheirProviderBesideADirectory(t *testing.T) {
 		}
 		_, pruned := client.ApplyCluster(ctx, api.ClusterApply{Prune: true,
 			File: []byte("providers:\n  corp: {kind: ldap, urls: ['ldap://127.0.0.1'], allow: ['group:staff']}\n")})
-		for what, err := range map[string]error{"removing": client.RemoveProvider(ctx, "own"), "pruning": pruned} {
+		_, changed := client.PutProvider(ctx, "own", api.ProviderChange{ProviderSpec: directory})
+		for what, err := range map[string]error{"removing": client.RemoveProvider(ctx, "own"), "pruning": pruned, "changing": changed} {
 			if !strings.Contains(fmt.Sprint(err), "could still sign in") {
 				t.Errorf("%s the local provider gives %v, want a refusal because ada could still sign in", what, err)
 			}
 		}
 		testkit.OK(t, client.RemoveUser(ctx, "ada"))
 		testkit.OK(t, client.RemoveProvider(ctx, "own"))
+	})
+}
+
+func TestListOfProvidersNamesTheIssuersOfAcceptedTokens(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTeamCluster(t, "ada")
+		for _, s := range [][2]string{{"user.jwt_issuer", "robots"}, {"user.jwt_audience", "usher"}, {"sign_in.jwt", "true"}} {
+			c.succeeds(c.Node(1).API().SetSetting(t.Context(), s[0], s[1], api.Widen(api.WidenAllow)))
+			c.Settle()
+			if named := strings.Contains(c.consolePage("people", nil), "admits tokens from robots"); named != (s[0] == "sign_in.jwt") {
+				t.Errorf("after %s, the issuer is named: %t; want that only with sign_in.jwt", s[0], named)
+			}
+		}
 	})
 }
 

@@ -360,6 +360,17 @@ func takesSignedTokens(v fsm.View) bool {
 	return wantsSignedTokens(v) && fsm.UserJWTIssuer.In(v) != "" && fsm.UserJWTAudience.In(v) != ""
 }
 
+// JWTIssuers returns the sorted issuers whose tokens some application accepts instead of a sign-in.
+func JWTIssuers(v fsm.View) (issuers []string) {
+	for _, a := range append(slices.Clone(v.Applications()), nil) {
+		if own := v.For(a); takesSignedTokens(own) {
+			issuers = append(issuers, fsm.UserJWTIssuer.In(own))
+		}
+	}
+	slices.Sort(issuers)
+	return slices.Compact(issuers)
+}
+
 func wantsSignedTokens(v fsm.View) bool { return signsIn(v) && fsm.SignInJWT.In(v) }
 
 // programsOf returns the function that authenticates programs' tokens for an application (nil for the default one). v must be the

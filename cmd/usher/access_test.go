@@ -317,3 +317,11 @@ func TestRemovingAnApplicationWarnsIfTheCatalogueIsUnreadable(t *testing.T) {
 		}
 	}
 }
+
+func TestProviderListNamesTheIssuersOfAcceptedTokens(t *testing.T) {
+	server := newFakeAPI(t)
+	server.on("GET /v1/providers", api.List[api.Provider]{Items: []api.Provider{{Name: "corp", JWTIssuers: []string{"robots"}}}})
+	if got := runCommand(t, newFixture(t), server, "provider", "list"); !strings.Contains(got, "admits tokens from robots") {
+		t.Errorf("%s\nwant the issuer named", got)
+	}
+}

@@ -19,11 +19,12 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
 
 func (h *handlers) providerRoutes() []rest.Route {
-	const tables = fsm.InSignIns | fsm.InSettings
+	const tables = fsm.InSignIns | fsm.InSettings | fsm.InApplications
 	const one = "/v1/providers/{name}"
 	return []rest.Route{
 		rest.ListRoute("/v1/providers", fsm.RoleViewer, "List the identity providers", listProviders, rest.WithTables(tables)),
@@ -75,6 +76,9 @@ func providerOf(v fsm.View, p *fsm.Provider) api.Provider {
 	if out.InUse || p.Kind == fsm.ProviderLocal {
 		out.LocalUsers = grant.LocalUsers(v)
 	}
+	if out.InUse {
+		out.JWTIssuers = projection.JWTIssuers(v)
+	}
 	if p.Kind == fsm.ProviderOIDC {
 		out.Warnings = oidc.ScopeWarnings(oidc.Config{Scopes: p.Scopes, NameClaim: p.NameClaim, Allow: p.Allow})
 	}
@@ -105,7 +109,7 @@ func (h *handlers) putProvider(c *rest.Call, in api.ProviderChange) (api.Provide
 	if err != nil {
 		return api.Provider{}, err
 	}
-	if _, err := c.Propose(cmd); err != nil {
+	if err := proposeProvider(c, cmd); err != nil {
 		return api.Provider{}, err
 	}
 	return providerIn(c.View, name)
@@ -228,18 +232,25 @@ func (d Deps) sealKeytab(c *rest.Call, cmd *fsm.PutProvider, in api.ProviderChan
 
 func removeProvider(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	cmd := &fsm.RemoveProvider{Name: c.Request.PathValue("name"), If: c.Condition.Match}
+	return api.Nothing{}, proposeProvider(c, cmd)
+}
+
+// proposeProvider changes or removes a provider, unless grant.CheckLocalProvider objects.
+func proposeProvider(c *rest.Call, cmd fsm.Command) error {
 	before, err := c.Read()
 	if err != nil {
-		return api.Nothing{}, err
+		return err
 	}
-	if after, rejection := before.Preview(cmd); rejection == nil { // Otherwise the state machine reports and audits the rejection.
-		if err := grant.CheckLocalProvider(before, after); err != nil {
-			return api.Nothing{}, rest.NewProblem(http.StatusConflict, api.CodeConflict, err.Error(),
+	draft := before.Draft()
+	rejection := draft.Apply(cmd)
+	if rejection == nil { // Otherwise the state machine reports and audits the rejection.
+		if err := grant.CheckLocalProvider(before, draft.View()); err != nil {
+			return rest.NewProblem(http.StatusConflict, api.CodeConflict, err.Error(),
 				"remove them first with usher user remove NAME, or keep the provider")
 		}
 	}
 	_, err = c.Propose(cmd)
-	return api.Nothing{}, err
+	return err
 }
 
 func (h *handlers) testProvider(c *rest.Call, in api.ProviderTestUser) (api.ProviderTest, error) {

@@ -71,7 +71,7 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	if hasOwnPage(after.Provider(out.Name).Kind) {
 		out.Callback = test.Callback
 	}
-	out.Warnings = slices.Concat(test.HostProblems, localUserWarnings(v, after), signInWarnings(after))
+	out.Warnings = slices.Concat(test.HostProblems, LocalUserWarnings(v, after), signInWarnings(after))
 	if len(cmd.Pairs) > 0 {
 		c.RestartTimeout()
 		_, err = c.Propose(cmd)
@@ -111,8 +111,8 @@ func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 	return nil
 }
 
-// localUserWarnings says what the provider of the second state means for the local users, unless it is their own.
-func localUserWarnings(before, after fsm.View) []string {
+// LocalUserWarnings says what the provider of the second state means for the local users, unless it is their own.
+func LocalUserWarnings(before, after fsm.View) []string {
 	could, can := grant.LocalUsers(before), grant.LocalUsers(after)
 	switch {
 	case len(can) > 0 && after.Provider(fsm.SignInProvider.In(after)).Kind == fsm.ProviderLDAP:

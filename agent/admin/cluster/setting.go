@@ -133,15 +133,25 @@ func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, e
 	if err := h.CheckSetting(c, spec.Key, in.Value); err != nil {
 		return api.Setting{}, err
 	}
+	before := c.Backend().View()
 	if err := h.proposeSettings(c, &fsm.SetSetting{Key: spec.Key, Value: in.Value, If: c.Condition.Match}); err != nil {
 		return api.Setting{}, err
 	}
 	out := settingOf(c.View, spec)
-	out.Warnings = unreachedWarnings(c.View, spec.Key)
+	out.Warnings = settingWarnings(before, c.View, spec.Key)
 	if why := grant.NobodyGranted(c.View, nil); why != "" && spec.Key == access.SettingAccess && !grant.DefaultUnused(c.View) {
 		out.Warnings = append(out.Warnings, why+"; "+access.GrantAdvice(c.View, nil))
 	}
 	return out, nil
+}
+
+// settingWarnings describes the effects of a change to some settings that an operator may not expect.
+func settingWarnings(before, after fsm.View, keys ...string) []string {
+	out := unreachedWarnings(after, keys...)
+	if fsm.SignInProvider.In(before) != fsm.SignInProvider.In(after) {
+		out = append(out, access.LocalUserWarnings(before, after)...)
+	}
+	return out
 }
 
 // unreachedWarnings names the applications in which the cluster's values of some settings do not apply.
@@ -199,11 +209,12 @@ func (h *handlers) unsetSetting(c *rest.Call, _ api.Nothing) (api.Setting, error
 	if err != nil {
 		return api.Setting{}, err
 	}
+	before := c.Backend().View()
 	if err := h.proposeSettings(c, &fsm.UnsetSetting{Key: spec.Key, If: c.Condition.Match}); err != nil {
 		return api.Setting{}, err
 	}
 	out := settingOf(c.View, spec)
-	out.Warnings = unreachedWarnings(c.View, spec.Key)
+	out.Warnings = settingWarnings(before, c.View, spec.Key)
 	return out, nil
 }
 
@@ -258,11 +269,12 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 			}
 		}
 	}
+	before := c.Backend().View()
 	if err := h.proposeSettings(c, &fsm.ImportSettings{Pairs: rest.PairsOf(values), Reset: in.Reset}); err != nil {
 		return api.Settings{}, err
 	}
 	out := exported(c.View, false)
-	out.Warnings = slices.Concat(warnings, unreachedWarnings(c.View, slices.Sorted(maps.Keys(values))...))
+	out.Warnings = slices.Concat(warnings, settingWarnings(before, c.View, slices.Sorted(maps.Keys(values))...))
 	return out, nil
 }
 

@@ -138,6 +138,9 @@ func (v *request) providers(all []api.Provider) table {
 		if slices.Contains(p.Allow, "everybody") {
 			allow.More = v.T("anyone with an account at this provider")
 		}
+		if len(p.JWTIssuers) > 0 {
+			allow.Text += "; " + v.T("sign_in.jwt also admits tokens from %s", excerpt.List(p.JWTIssuers, 5, ", "))
+		}
 		switch users := excerpt.List(p.LocalUsers, 5, ", "); {
 		case users != "" && p.Kind == fsm.ProviderLDAP:
 			state.More = v.T("These local users can sign in too: %s", users)

@@ -16,14 +16,15 @@ func germanConsoleUsers() map[string]string {
 		"The name %s refers to the application default, which has no engine. Write it as %s": "" +
 			"Der Name %s gehört zur Anwendung default, die keine Engine hat. Schreiben Sie ihn als %s",
 
-		"Apps or documents":            "Apps oder Dokumente",
-		"A grant for paths opens":      "Eine Berechtigung für Pfade öffnet",
-		"only these paths":             "nur diese Pfade",
-		"the whole application":        "die ganze Anwendung",
-		"Who can open it: %s.":         "Zugriff haben: %s.",
-		"The grant %s is saved":        "Die Berechtigung %s ist gespeichert",
-		"This opens %s to: %s.":        "Das öffnet %s für: %s.",
-		"Its users can still sign in.": "Seine Benutzer können sich weiterhin anmelden.",
+		"Apps or documents":                      "Apps oder Dokumente",
+		"A grant for paths opens":                "Eine Berechtigung für Pfade öffnet",
+		"only these paths":                       "nur diese Pfade",
+		"the whole application":                  "die ganze Anwendung",
+		"Who can open it: %s.":                   "Zugriff haben: %s.",
+		"The grant %s is saved":                  "Die Berechtigung %s ist gespeichert",
+		"This opens %s to: %s.":                  "Das öffnet %s für: %s.",
+		"sign_in.jwt also admits tokens from %s": "sign_in.jwt lässt auch Tokens von %s zu",
+		"Its users can still sign in.":           "Seine Benutzer können sich weiterhin anmelden.",
 
 		"These local users can sign in too: %s":                    "Auch diese lokalen Benutzer können sich anmelden: %s",
 		"This closes %s, unless another grant applies, to: %s.":    "Das sperrt %s, sofern keine andere Berechtigung gilt, für: %s.",

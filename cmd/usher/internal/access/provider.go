@@ -213,6 +213,9 @@ func providerList(c *command.Call) error {
 		case users != "" && !p.InUse:
 			inUse = "no, but its users can sign in"
 		}
+		if len(p.JWTIssuers) > 0 {
+			allows += "; sign_in.jwt also admits tokens from " + excerpt.List(p.JWTIssuers, 5, ", ")
+		}
 		return []string{p.Name, cmp.Or(p.Issuer+strings.Join(p.URLs, ", "), p.MetadataURL, "local users"), allows, inUse}
 	})
 }

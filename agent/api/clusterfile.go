@@ -32,6 +32,7 @@ type ClusterPlan struct {
 	Changes  []ClusterChange `json:"changes"`
 	Widens   []Widening      `json:"widens,omitempty"` // if there are any, the changes need WidenAllow
 	Warnings []string        `json:"warnings,omitempty"`
+	Ends     Endings         `json:"ends,omitzero"` // only for a dry run with HeaderAnnounce
 	Applied  bool            `json:"applied"`
 }
 

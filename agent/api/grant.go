@@ -40,6 +40,7 @@ type Grant struct {
 
 	Changes   []AccessChange `json:"changes,omitempty"`    // what the request has changed; only in the response to a PUT
 	IfRemoved []AccessChange `json:"if_removed,omitempty"` // what removing the grant would change; only in the response to a GET of one
+	Ends      Endings        `json:"ends,omitzero"`        // what removing it would end; only if that GET has HeaderAnnounce
 }
 
 // Grants lists the grants, sorted by name.

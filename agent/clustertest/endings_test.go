@@ -346,3 +346,19 @@ func TestEveryHarmfulEventLeavesARecordWithItsReason(t *testing.T) {
 		}
 	})
 }
+
+func TestPreviewsCountThePagesThatAChangeWouldEnd(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newPagesCluster(t, 0)
+		s.Settle()
+		s.open("ada", s.signedIn("ada"), true)
+		g, err := s.admin.Grant(t.Context(), "staff", api.WithEndings())
+		testkit.OK(t, err)
+		plan, err := s.admin.ApplyCluster(t.Context(), api.ClusterApply{File: []byte("grants: {}\n"), Prune: true, DryRun: true})
+		testkit.OK(t, err)
+		if g.Ends.Pages != 1 || plan.Ends.Pages != 1 {
+			t.Errorf("removing the grant would end %d pages, and pruning it %d; want 1", g.Ends.Pages, plan.Ends.Pages)
+		}
+	})
+}

@@ -2,12 +2,15 @@ package main
 
 import (
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 )
 
@@ -31,12 +34,19 @@ func TestChangeThatEndsPagesIsAnnouncedWithoutAQuestion(t *testing.T) {
 }
 
 func TestOpenPagesAreCountedBeforeTheQuestion(t *testing.T) {
-	for _, line := range []string{"user sign-out ada", "user remove night", "application remove grafana", "node remove bi-1"} {
+	file, ends := filepath.Join(t.TempDir(), "cluster.yaml"), api.Endings{Pages: 3}
+	testkit.OK(t, os.WriteFile(file, []byte("grants: {}\n"), 0o600))
+	for _, line := range [][]string{
+		{"user", "sign-out", "ada"}, {"user", "remove", "night"}, {"application", "remove", "grafana"}, {"node", "remove", "bi-1"},
+		{"grant", "remove", "finance"}, {"cluster", "apply", file},
+	} {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.fill()
+		server.on("GET /v1/grants/finance", api.Grant{Name: "finance", Ends: ends})
+		server.on("POST /v1/cluster/apply", api.ClusterPlan{Changes: []api.ClusterChange{{Action: api.ChangeRemove}}, Ends: ends})
 		server.on("GET /v1/sessions", api.List[api.Session]{Items: []api.Session{{WebSockets: 2}, {InFlight: 3}, {}}})
 		f.Vars["USHER_ADDRESS"], f.Terminal.In, f.Stdin = server.URL, true, strings.NewReader("n\n")
-		_, _, stderr := f.Do(strings.Fields(line)...)
+		_, _, stderr := f.Do(line...)
 		if before, _, asked := strings.Cut(stderr, "[y/N]"); !asked || !strings.Contains(before, " 3 open pages") {
 			t.Errorf("%s printed %q, want 3 open pages, and then the question", line, stderr)
 		}

@@ -53,9 +53,11 @@ func showGrant(c *rest.Call, v fsm.View) (api.Grant, error) {
 	if err != nil {
 		return out, err
 	}
-	without, err := v.Preview(&fsm.RemoveGrant{Name: out.Name})
+	remove := &fsm.RemoveGrant{Name: out.Name}
+	without, err := v.Preview(remove)
 	if err == nil {
 		out.IfRemoved = grant.ChangesIn(v, without, out.Application)
+		out.Ends = c.Endings(remove)
 	}
 	return out, err
 }

@@ -83,8 +83,11 @@ func (h *handlers) applyOnce(c *rest.Call, in api.ClusterApply) (api.ClusterPlan
 		err = rest.Invalid(fault.Error(), fault.Next)
 	}
 	switch {
-	case err != nil || in.DryRun || len(out.Changes) == 0:
+	case err != nil || len(out.Changes) == 0:
 		return out, err
+	case in.DryRun:
+		out.Ends = c.Endings(p.commands...)
+		return out, nil
 	case in.Version != "" && in.Version != out.Version:
 		return out, rest.NewProblem(http.StatusConflict, api.CodeConflict,
 			"the configuration was changed after it was compared, so nothing was applied", "try again to see the new difference")

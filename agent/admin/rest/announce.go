@@ -12,14 +12,24 @@ import (
 func (c *Call) announce(commands ...fsm.Command) error {
 	isFirst := !c.announced
 	c.announced = true
-	if !isFirst || len(commands) == 0 || c.s.cfg.Endings == nil || c.Request.Header.Get(api.HeaderAnnounce) == "" {
+	if !isFirst {
 		return nil
 	}
-	ends := c.s.cfg.Endings(c, c.s.cfg.Backend.View(), commands)
+	ends := c.Endings(commands...)
 	if ends.Pages == 0 {
-		c.RestartTimeout() // Nodes that do not respond must not use up the time for the change.
 		return nil
 	}
 	return NewProblem(http.StatusConflict, api.CodeEndsPages, ends.String(),
 		"nothing was changed; if you want this, repeat the request without the header "+api.HeaderAnnounce)
+}
+
+// Endings predicts the open pages that commands would end. That takes a query of all nodes, so the result is empty unless the request has
+// api.HeaderAnnounce.
+func (c *Call) Endings(commands ...fsm.Command) api.Endings {
+	isAsked := c.Request.Header.Get(api.HeaderAnnounce) != ""
+	if !isAsked || len(commands) == 0 || c.s.cfg.Endings == nil {
+		return api.Endings{}
+	}
+	defer c.RestartTimeout() // Nodes that do not respond must not use up the time for the change.
+	return c.s.cfg.Endings(c, c.s.cfg.Backend.View(), commands)
 }

@@ -193,15 +193,15 @@ func grantPrint(c *command.Call, g api.Grant) error {
 }
 
 func grantRemove(c *command.Call) error {
-	all := grants(c)
-	g, err := all.Fetch()
+	g, err := command.InvokeWith(c, c.API.Grant, c.Arg(0), api.WithEndings())
 	if err != nil {
 		return err
 	}
+	c.Announce(g.Ends)
 	if err := c.Confirm("remove grant %s (%s to %s)", g.Name, cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")); err != nil {
 		return err
 	}
-	if err := all.Delete(g.Name, g.Etag, g); err != nil {
+	if err := grants(c).Delete(g.Name, g.Etag, g); err != nil {
 		return err
 	}
 	return printSummary(c, g, g.IfRemoved)

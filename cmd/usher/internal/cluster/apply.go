@@ -152,6 +152,7 @@ func Apply(c *command.Call, in api.ClusterApply) error {
 		}
 		question, consent = question+" and widen access", api.WidenAllow
 	}
+	c.Announce(plan.Ends)
 	if err := c.Confirm("%s", question); err != nil {
 		return err
 	}

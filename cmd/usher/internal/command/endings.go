@@ -27,6 +27,11 @@ func (c *Call) AnnounceEndingOf(sessions []api.Session, atMost bool) {
 	for _, s := range sessions {
 		ends.Pages += s.OpenPages()
 	}
+	c.Announce(ends)
+}
+
+// Announce is like AnnounceEnding for pages that the API has counted.
+func (c *Call) Announce(ends api.Endings) {
 	if ends.Pages > 0 {
 		c.announce(ends.String())
 		c.announced = true

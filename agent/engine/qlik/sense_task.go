@@ -41,7 +41,8 @@ func (t *repositoryTask) start(ctx context.Context) error {
 	case err != nil:
 		return err
 	case started.Value == zeroID:
-		return fail(engine.CodeRunning, "Qlik Sense did not start task %s; check whether it is already running or disabled", t.id)
+		return fail(engine.CodeRunning, "Qlik Sense did not start task %s; "+
+			"check whether it is already running or disabled, and whether a scheduler and its app are available", t.id)
 	case !isID(started.Value):
 		return unexpected(path, "it has no execution ID")
 	}

@@ -286,7 +286,7 @@ func TestSenseTaskIsStartedFollowedAndStopped(t *testing.T) {
 		"repository restarts":     {session: "503|close|hang|404", want: "Waiting…503…OK"},
 		"a name":                  {id: "../app", want: "bad_request…permanent=true"},
 		"unknown task":            {start: "404", want: "unknown_document…permanent=true"},
-		"not started":             {start: `{"value":"` + zeroID + `"}`, want: "reload_running"},
+		"not started":             {start: `{"value":"` + zeroID + `"}`, want: "reload_running…running…disabled…scheduler…app"},
 		"no execution":            {start: `{}`, want: "bad_answer"},
 		"canceled":                {session: running, cancel: 5 * time.Second, want: "aborted…asked to stop"},
 		"canceled while starting": {cancel: time.Millisecond, want: "aborted…asked to stop"},

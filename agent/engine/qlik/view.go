@@ -92,13 +92,20 @@ func (v *View) edxPassword() (string, error) {
 // distributionServices returns the IDs of the services that run tasks. There is at least one.
 func distributionServices(ctx context.Context, c *qmsClient) ([]string, error) {
 	var found struct {
-		IDs []string `xml:"GetServicesResult>ServiceInfo>ID"`
+		Publishers    []string `xml:"GetServicesResult>ServiceInfo>ID"`
+		ReloadEngines []string `xml:"GetReloadEngineServicesResult>ServiceInfo>ID"`
 	}
 	err := c.call(ctx, "GetServices", &found, param{"serviceTypes", "QlikViewDistributionService"})
-	if err == nil && len(found.IDs) == 0 {
-		err = fail(engine.CodeFailed, "QlikView lists no distribution service; check System > Setup in its management console")
+	if err != nil || len(found.Publishers) > 0 {
+		return found.Publishers, err
 	}
-	return found.IDs, err
+	// A site without a Publisher license has a reload engine instead, which GetServices omits.
+	err = c.call(ctx, "GetReloadEngineServices", &found)
+	if err == nil && len(found.ReloadEngines) == 0 {
+		err = fail(engine.CodeFailed, "QlikView lists no distribution service or reload engine; "+
+			"check System > Setup in its management console")
+	}
+	return found.ReloadEngines, err
 }
 
 // edxTask is a QlikView task with an external trigger. It implements remoteTask.
@@ -199,5 +206,11 @@ func (t *edxTask) stop(ctx context.Context) error {
 			return cmp.Or(err, unexpected("GetEDXTaskStatus", "it has no task ID"))
 		}
 	}
-	return t.client.call(ctx, "AbortTask", &struct{}{}, param{"taskID", t.status.TaskID})
+	err := t.client.call(ctx, "AbortTask", &struct{}{}, param{"taskID", t.status.TaskID})
+	// Qlik documents the role, but not whether its absence causes a fault or an HTTP status.
+	refused := codeOf(err) == engine.CodeFailed || codeOf(err) == engine.CodeDenied
+	if refused {
+		return fmt.Errorf("%w; to abort tasks, %s needs the role Document Folder Administrator", err, t.client.user)
+	}
+	return err
 }

@@ -33,6 +33,8 @@ const otherService, taskService = "d1000000-0000-4000-8000-000000000001", "d1000
 type qms struct {
 	scheme, start string
 	status        func() string // a TaskStatus, or "!" and an argument for reply
+	listedBy      string        // the operation that lists the services, if it is not GetServices
+	abort         string        // an argument for reply, if AbortTask fails
 
 	challenged, admitted record[string] // the connections that have received an NTLM challenge, and those that have authenticated
 	messages             record[string]
@@ -89,7 +91,10 @@ func (q *qms) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Header.Get("X-Service-Key") != key || r.URL.Path != "/QMS/Service":
 		http.Error(w, soapFault("Service key has expired"), http.StatusInternalServerError)
 		return
-	case op == "GetServices":
+	case op == "AbortTask" && q.abort != "":
+		reply(q.abort)(w, r)
+		return
+	case op == cmp.Or(q.listedBy, "GetServices"):
 		result = el("ServiceInfo", el("ID", otherService)) + el("ServiceInfo", el("ID", taskService))
 	case op == "TriggerEDXTask" && has(taskService) && has(">R&amp;D &lt;1&gt;</taskNameOrID><password>edx<"):
 		result = el("EDXTaskStartResult", q.start) + el("ExecId", executionID)
@@ -153,6 +158,38 @@ func TestQlikViewTaskIsTriggeredFollowedAndAborted(t *testing.T) {
 			mentions(t, reload(t, newView(t, q, "Password"), "R&D <1>", c.cancel), c.want)
 			if aborted := strings.Contains(fmt.Sprint(q.messages.all()), "<taskID>"+taskID+"</taskID></AbortTask>"); aborted != c.aborts {
 				t.Errorf("the service received AbortTask: %t, want %t", aborted, c.aborts)
+			}
+		})
+	}
+}
+
+func TestQlikViewWithoutPublisherUsesItsReloadEngine(t *testing.T) {
+	for listedBy, want := range map[string]string{
+		"GetReloadEngineServices": "OK QlikView reports Completed",
+		"none":                    "reload_failed…no distribution service or reload engine",
+	} {
+		bubble(t, listedBy, func(t *testing.T) {
+			q := &qms{scheme: "NTLM", start: "Success", status: inTurn("Completed"), listedBy: listedBy}
+			mentions(t, reload(t, newView(t, q, "Password"), "R&D <1>", 0), want)
+		})
+	}
+}
+
+func TestRefusedQlikViewAbortNamesTheMissingRole(t *testing.T) {
+	for name, c := range map[string]struct {
+		abort string
+		named bool
+	}{
+		"fault":  {soapFault("Access denied"), true},
+		"status": {"403", true},
+		"outage": {"close", false},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			q := &qms{scheme: "NTLM", start: "Success", status: inTurn("Running"), abort: c.abort}
+			got := reload(t, newView(t, q, "Password"), "R&D <1>", 5*time.Second)
+			mentions(t, got, "may still be running")
+			if named := strings.Contains(got, "Document Folder Administrator"); named != c.named {
+				t.Errorf("%q names the role: %t, want %t", got, named, c.named)
 			}
 		})
 	}

@@ -77,7 +77,7 @@ func importSense(c *command.Call) error {
 		out.Left = append(out.Left, tasklist.Left(l))
 	}
 	if len(tasks) > 0 {
-		out.Left = append(out.Left, qliksense.ReloadNodes())
+		out.Left = append(out.Left, qliksense.ReloadNodes(), qliksense.Impersonation())
 	}
 	out.Left = append(out.Left, left...)
 	if !out.DryRun {

@@ -51,6 +51,14 @@ func ReloadNodes() tasklist.Left {
 	}
 }
 
+// Impersonation returns the manual step for sites whose tasks impersonate users. The export does not contain that setting.
+func Impersonation() tasklist.Left {
+	return tasklist.Left{
+		Of: "all tasks", What: "impersonation", Instead: "usher reloads as sa_scheduler; if Qlik's service cluster uses impersonation, " +
+			"keep the tasks enabled there, and run usher task set NAME --document task:ID with the ID in each task's label",
+	}
+}
+
 func isAwaited(id string, triggers map[string][]tasklist.Trigger) bool {
 	for _, ofTask := range triggers {
 		for _, g := range ofTask {

@@ -18,6 +18,7 @@ smoke         ci   the demo and development agents as processes, which are kille
 deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
 systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, and apps with data
 pages         all  open pages in Chromium survive lost connections, lost agents and an upgrade, on three machines
+balancer      all  two nodes in front of Shiny and Jupyter servers lose power in turn, and so do two HAProxys
 printed       all  the commands of the README and of the guides, as printed, on three machines and a laptop
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
 containers    all  the image forms a cluster; backup and recovery with Docker Compose on Podman
@@ -204,6 +205,8 @@ step_systemd() {
 }
 
 step_pages() { with 'linux root namespaces debootstrap ip micromamba chromium' ./scripts/e2e/pages/run.sh; }
+
+step_balancer() { with 'linux root namespaces debootstrap ip micromamba' ./scripts/e2e/balancer/run.sh; }
 
 step_printed() { with 'linux root namespaces checkout debootstrap dpkg ip curl openssl chromium certutil' ./scripts/e2e/printed/run.sh; }
 

@@ -3,6 +3,7 @@
 # this file after lib.sh and debian.sh, and calls boot when it is run with --boot.
 
 frameworks=/opt/frameworks # on the machines, because the units hide the home directories
+debian_name=restart debian_packages=systemd,needrestart,libssl3 # a script that needs other packages changes both
 
 guest() { nsenter --target "${init[$1]}" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "${@:2}"; }
 says() { grep -q -- "$1" <<<"$(guest "${@:2}" 2>&1)"; }
@@ -19,7 +20,7 @@ make_image() {
   ln -s "$cache/$name" "$work/frameworks"
   # shellcheck disable=SC2119 # it needs no flags
   build_usher
-  copy_debian restart systemd,needrestart,libssl3 "$root"
+  copy_debian "$debian_name" "$debian_packages" "$root"
   mkdir "$root$frameworks"
   cp -r "$binary" scripts/{install.sh,lib.sh,usher.service,usher-apps.service} "$@" "$root/root"
   mv "$root/root/${binary##*/}" "$root/root/binary"
@@ -46,7 +47,7 @@ power_on() {
   expect "systemd responds" soon guest "$1" systemctl is-active basic.target
 }
 
-create_cluster() {
+create_machines() {
   local n
   cgroup=$(own_cgroup)/machines-test-$$ init=() outer=() boots=0
   unset HTTP_PROXY HTTPS_PROXY ALL_PROXY http_proxy https_proxy all_proxy
@@ -57,8 +58,13 @@ create_cluster() {
     cp -a "$work/image" "$work/n$n"
     echo "n$n" >"$work/n$n/etc/hostname"
     power_on "$n"
-    expect "usher installs" guest "$n" /root/install.sh /root/binary
   done
+}
+
+create_cluster() {
+  local n
+  create_machines
+  for n in 1 2 3; do expect "usher installs" guest "$n" /root/install.sh /root/binary; done
   expect "usher init" guest 1 usher init --start --apps
   for n in 2 3; do
     guest 1 usher join-token create --quiet >"$work/n$n/root/token"

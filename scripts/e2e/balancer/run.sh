@@ -1,0 +1,105 @@
+#!/usr/bin/env bash
+# Checks the setup of docs/serve/from-nginx-or-haproxy.md on Debian machines with systemd: two nodes with keepalived serve two Shiny and
+# two Jupyter servers on a third machine. The nodes lose power in turn, and every user must return to their server and kernel. Two
+# HAProxys are the control. It needs root, debootstrap, micromamba and a cgroup2 mount.
+#
+#   ./scripts/e2e/balancer/run.sh [usher|haproxy]    both by default; USHER_BINARY may name the binary
+set -euo pipefail
+# shellcheck source=scripts/kit/lib.sh
+. "$(dirname "$0")/../../kit/lib.sh"
+# shellcheck source=scripts/kit/debian.sh
+. "$(dirname "$0")/../../kit/debian.sh"
+# shellcheck source=scripts/kit/machines.sh
+. "$(dirname "$0")/../../kit/machines.sh"
+cd "$(dirname "$0")/../../.."
+
+here=scripts/e2e/balancer
+debian_name=balancer debian_packages=systemd,keepalived,haproxy,curl
+
+show_logs() { for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -n 25; done; }
+users() { "$work/frameworks/bin/python" "$here/users.py" "$1" "$work/users" "${@:2}"; }
+responds() { guest 3 curl --silent --fail --max-time 5 --output /dev/null "http://$1"; }
+holder() { for n in 1 2; do if says 10.0.0.100/ "$n" ip address; then echo "$n"; fi; done; }
+has_one_holder() { [[ $(holder) == [12] ]]; }
+serve() { guest 3 systemd-run --quiet --setenv=HOME=/root --setenv="PATH=$frameworks/bin:/usr/bin" "$frameworks/bin/$1" "${@:2}"; }
+
+start_servers() {
+  local port
+  for port in 3838 3839; do serve Rscript -e "shiny::runApp('/root/app.R', host = '10.0.0.3', port = $port)"; done
+  for port in 8888 8889; do
+    serve python -m jupyter_server --allow-root --ip=10.0.0.3 --port="$port" --IdentityProvider.token= \
+      --ServerApp.allow_remote_access=True --ServerApp.disable_check_xsrf=True
+  done
+  for port in 3838 3839 8888 8889; do expect "the server on port $port responds" retry 180 responds "10.0.0.3:$port"; done
+}
+
+set_up_usher() {
+  local n
+  for n in 1 2; do expect "usher installs" guest "$n" /root/install.sh /root/binary; done
+  expect "usher init" guest 1 usher init --start
+  guest 1 usher join-token create --quiet >"$work/n2/root/token"
+  expect "n2 joins" guest 2 usher join --start --join-token-file /root/token 10.0.0.1
+  expect "both nodes vote" soon says '"voters": 2' 1 usher status --output json
+  expect "Shiny is added" guest 1 usher application add shiny --host shiny.example.com --preset shiny \
+    --engine http://10.0.0.3:3838 --engine http://10.0.0.3:3839
+  expect "Jupyter is added" guest 1 usher application add jupyter --host jupyter.example.com --preset jupyter \
+    --engine http://10.0.0.3:8888 --engine http://10.0.0.3:8889
+  expect "a stopping door waits for keepalived" guest 1 usher setting set door.shutdown_delay 6s
+}
+
+set_up_haproxy() { for n in 1 2; do expect "HAProxy starts" guest "$n" systemctl enable --now haproxy; done; }
+
+# start_keepalived NODE is not left to the boot, because a machine gets its interface only after systemd has started.
+start_keepalived() {
+  expect "n$1 serves" soon responds "10.0.0.$1:8080/usher/status"
+  guest "$1" systemctl restart keepalived
+  expect "n$1 can take the address" soon says 'Entering BACKUP STATE$' "$1" journalctl --unit keepalived \
+    "_SYSTEMD_INVOCATION_ID=$(guest "$1" systemctl show --value --property InvocationID keepalived)"
+  expect "one node has the address" soon has_one_holder
+}
+
+# power_cut BALANCER NODE ROLE removes the interface before it kills the machine, whose kernel would otherwise close the connections.
+power_cut() {
+  step "$1: power cut at n$2"
+  [ "$1" != usher ] || guest "$2" usher engine list
+  expect "every user returns" users return sh -c "nsenter --target ${init[$2]} --net ip link delete eth0 && kill -KILL ${outer[$2]}"
+  echo "$1, n$2 $3: $(grep ^all "$work/said")" | tee -a "$work/results"
+  wait "${outer[$2]}" 2>/dev/null || true
+  power_on "$2"
+  start_keepalived "$2"
+}
+
+inside() {
+  local n balancer
+  trap 'power_off_all 2>/dev/null' EXIT
+  create_machines
+  start_servers
+  [ $# != 0 ] || set -- usher haproxy
+  for balancer in "$@"; do
+    "set_up_$balancer"
+    for n in 1 2; do start_keepalived "$n"; done
+    expect "users arrive" users arrive
+    power_cut "$balancer" $((3 - $(holder))) 'without the address'
+    for _ in 1 2; do power_cut "$balancer" "$(holder)" 'with the address'; done
+    for n in 1 2; do expect "$balancer stops" guest "$n" systemctl disable --now keepalived "$balancer"; done
+  done
+  cat "$work/results"
+}
+
+main() {
+  work=$(mktemp -d)
+  trap 'rm -rf --one-file-system "$work"' EXIT
+  make_image "$here/app.R"
+  cp docs/examples/keepalived.conf "$work/image/etc/keepalived"
+  cp "$here/haproxy.cfg" "$work/image/etc/haproxy"
+  rm "$work"/image/etc/systemd/system/multi-user.target.wants/{haproxy,keepalived}.service
+  unshare --net --mount "$self" --inside "$work" "$@"
+}
+
+case ${1:-} in
+  -h | --help) help ;;
+  --boot) boot "$2" "$3" ;;
+  --inside) work=$2 && inside "${@:3}" ;;
+  '' | usher | haproxy) main "$@" ;;
+  *) usage_error "there is no balancer $1" ;;
+esac

@@ -48,7 +48,7 @@ Usage:
       how long identical users wait behind usher and behind HAProxy's leastconn and roundrobin, with four engines and
       three doors; twenty minutes on two cores. Scenarios and seeds run at the same time, up to about --rate requests
       a second (500 for each core). A run on a machine that was too busy fails without a verdict
-      scenarios: equal, slow, reload, workers, websocket
+      scenarios: equal, slow, reload, workers, websocket, shared (needs permission to create a network namespace)
   bench.sh apps [--only NAME,...] [--r] [--warm-up DURATION] [--time DURATION] [--stay DURATION] [--seed N] [--megabytes N]
       Shiny apps behind usher, compared with the same apps run directly; six minutes, and 5 GB of memory. Uses
       python3 with Shiny and Streamlit, and Rscript with Shiny, from PATH. --r measures R instead of Python
@@ -141,7 +141,7 @@ state() {
 }
 
 measure() {
-  local name=$1 with=() arg etcd=yes
+  local name=$1 with=() enter=() arg etcd=yes
   shift
   for arg in "$@"; do
     shift
@@ -158,7 +158,12 @@ measure() {
       fi
       if find_debian syncthing syncthing; then with+=(--syncthing "$found"); fi
       ;;
-    placement) if find_haproxy; then with=(--haproxy "$found" --libraries "$libraries"); fi ;;
+    placement)
+      if find_haproxy; then with=(--haproxy "$found" --libraries "$libraries"); fi
+      # Engines at a loopback address are never shared, so these get another one, which exists only in the run's own network.
+      enter=(unshare --map-root-user --net sh -c 'ip link set lo up && ip address add 10.0.0.9/32 dev lo && exec "$@"' sh)
+      if "${enter[@]}" true; then with+=(--shared-host 10.0.0.9); else enter=(); fi
+      ;;
     door)
       if [[ " $* " != *" --against"* && " $* " != *" --signed-in"* ]]; then
         if find_haproxy; then with+=(--haproxy "$found"); fi
@@ -170,7 +175,7 @@ measure() {
   esac
   CGO_ENABLED=0 go build -trimpath -o "$work/bench" ./scripts/bench
   build_usher -tags ''
-  "$work/bench" "$name" --binary "$binary" --tree "$tree" "${with[@]}" "$@"
+  "${enter[@]}" "$work/bench" "$name" --binary "$binary" --tree "$tree" "${with[@]}" "$@"
 }
 
 case " ${*:---help} " in *" -h "* | *" --help "*) help && exit ;; esac

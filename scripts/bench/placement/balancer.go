@@ -58,13 +58,17 @@ type deployment struct {
 
 // open starts the engines and the balancer, with their files in dir. The caller must close the deployment even after an error.
 func (b *benchmark) open(ctx context.Context, s *deployment, dir string, late *durations) error {
+	host := "127.0.0.1"
+	if s.shared {
+		host = b.sharedHost
+	}
 	for i := range engineCount {
 		// The slow engine changes with the seed, so that no balancer gains from the order of its engines or doors.
 		speed, slow := 1.0, i == s.seed%engineCount
 		if slow {
 			speed = s.speed
 		}
-		e, err := startEngine(ctx, speed, s.workers, slow && s.reports, late)
+		e, err := startEngine(ctx, host, speed, s.workers, slow && s.reports, late)
 		if err != nil {
 			return err
 		}
@@ -86,8 +90,12 @@ func (b *benchmark) open(ctx context.Context, s *deployment, dir string, late *d
 
 func (b *benchmark) startUsher(ctx context.Context, s *deployment, dir string) error {
 	cfg := cluster.Config{Binary: b.Binary, Dir: dir, Nodes: engineCount}
-	for _, e := range s.engines {
-		cfg.Engines = append(cfg.Engines, "bench=http://"+e.address)
+	if s.shared { // The empty entries avoid --engine none, with which a node refuses shared engines too.
+		cfg.Nodes, cfg.Engines = doorCount, make([]string, doorCount)
+	} else {
+		for _, e := range s.engines {
+			cfg.Engines = append(cfg.Engines, "bench=http://"+e.address)
+		}
 	}
 	c, err := cluster.Open(ctx, cfg)
 	if err != nil {
@@ -98,6 +106,9 @@ func (b *benchmark) startUsher(ctx context.Context, s *deployment, dir string) e
 		s.processes, s.doors = append(s.processes, a.Process), append(s.doors, a.Door)
 	}
 	s.doors = s.doors[:doorCount]
+	if s.shared {
+		return shareEngines(ctx, c, s.engines)
+	}
 
 	// Select the driver "usher", which uses the load that an engine reports. All engines share this process, so its CPU use says nothing
 	// about any of them. Older builds lack the setting.
@@ -112,6 +123,29 @@ func (b *benchmark) startUsher(ctx context.Context, s *deployment, dir string) e
 		return fmt.Errorf("set %s: %w", driver, err)
 	}
 	return nil
+}
+
+// shareEngines adds an application with the engines' URLs, and waits until every door finds them healthy.
+func shareEngines(ctx context.Context, c *cluster.Cluster, engines []*engine) error {
+	spec := api.ApplicationSpec{Hosts: []string{"127.0.0.1"}}
+	for _, e := range engines {
+		spec.EngineURLs = append(spec.EngineURLs, "http://"+e.address)
+	}
+	if _, err := c.Agents[0].Client.PutApplication(ctx, "bench", spec); err != nil {
+		return fmt.Errorf("add the shared engines: %w", err)
+	}
+	return cluster.Until(ctx, responseTimeout, "the shared engines are healthy", func(ctx context.Context) error {
+		for _, a := range c.Agents {
+			status, err := a.Client.Status(ctx, api.Stale())
+			if err != nil {
+				return err
+			}
+			if status.Counts.EnginesHealthy != len(engines) {
+				return fmt.Errorf("%s knows of %d healthy engines, not %d", a.Name, status.Counts.EnginesHealthy, len(engines))
+			}
+		}
+		return nil
+	})
 }
 
 func (b *benchmark) startHAProxy(ctx context.Context, s *deployment, dir, algorithm string, proxies int) (err error) {

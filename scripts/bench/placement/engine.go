@@ -26,9 +26,9 @@ type engine struct {
 	reportAt, reported time.Duration // when load was last called, and the result of queue.worked at that time
 }
 
-// startEngine serves on a loopback port until e.server is closed. It adds the delays of its timers to late.
-func startEngine(ctx context.Context, speed float64, workers int, reports bool, late *durations) (*engine, error) {
-	ln, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+// startEngine serves on a free port of host until e.server is closed. It adds the delays of its timers to late.
+func startEngine(ctx context.Context, host string, speed float64, workers int, reports bool, late *durations) (*engine, error) {
+	ln, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(host, "0"))
 	if err != nil {
 		return nil, fmt.Errorf("start an engine: %w", err)
 	}

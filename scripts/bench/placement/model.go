@@ -27,6 +27,7 @@ type scenario struct {
 	load         float64       // offered work as a share of the total capacity
 	reports      bool          // the slow engine reports its load; see engine.load
 	websocket    bool
+	shared       bool // the engines have no agents, and the nodes have only doors
 }
 
 func scenarios() []scenario {
@@ -38,6 +39,7 @@ func scenarios() []scenario {
 		// Longer requests keep eight workers busy at a request rate that a small machine can generate.
 		{name: "workers", speed: 0.25, workers: 8, light: 4 * light, heavy: 4 * heavy, load: 0.85},
 		{name: "websocket", speed: 0.25, workers: 1, light: light, heavy: heavy, load: 0.7, websocket: true},
+		{name: "shared", speed: 0.25, workers: 1, light: light, heavy: heavy, load: 0.7, shared: true},
 	}
 }
 

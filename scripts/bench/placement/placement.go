@@ -37,6 +37,7 @@ const ratePerCore = 500
 type benchmark struct {
 	*report.Run
 	haproxy, libraries string
+	sharedHost         string
 	warmUp, length     time.Duration
 
 	waits     map[string][][balancerCount]durations // by scenario and seed
@@ -51,6 +52,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	if b.Run, err = report.Parse(ctx, "placement", args, out, progress, func(f *flag.FlagSet) {
 		f.StringVar(&b.haproxy, "haproxy", "", "the HAProxy binary")
 		f.StringVar(&b.libraries, "libraries", "", "LD_LIBRARY_PATH for HAProxy")
+		f.StringVar(&b.sharedHost, "shared-host", "", "a local address outside 127.0.0.0/8, for shared engines")
 		f.IntVar(&seeds, "seeds", 5, "number of seeds whose samples are pooled")
 		f.DurationVar(&b.length, "time", 75*time.Second, "measured time")
 		f.DurationVar(&b.warmUp, "warm-up", 30*time.Second, "time before the measurement; the default covers placement.slow_start")
@@ -67,6 +69,14 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		return fmt.Errorf("%w: --seeds and --rate must be at least 1, --time at least 1s, and --warm-up at least 0s", report.ErrUsage)
 	case b.haproxy == "":
 		return errors.New("cannot compare without HAProxy; install it")
+	}
+	isShared := func(s scenario) bool { return s.shared }
+	if b.sharedHost == "" && slices.ContainsFunc(chosen, isShared) {
+		b.Say("SKIPPED: the scenario shared needs ip, and permission to create a network namespace")
+		chosen = slices.DeleteFunc(chosen, isShared)
+	}
+	if len(chosen) == 0 {
+		return errors.New("none of the chosen scenarios can run here")
 	}
 	var trials []trial
 	for _, s := range chosen {
@@ -86,9 +96,9 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		b.Say("  %s", c)
 		worst = conditions{lateness: max(worst.lateness, c.lateness), idle: min(worst.idle, c.idle)}
 	}
-	settings := "usher has default settings; this build has no engine.driver"
+	settings := "usher has default settings"
 	if b.driverSet.Load() {
-		settings = "usher has default settings, except for engine.driver usher"
+		settings = "usher has default settings, except for engine.driver usher for engines that have an agent"
 	}
 	table, goals := results(chosen, b.pooled(), worst)
 	err = b.Finish([]string{
@@ -281,6 +291,8 @@ func goal(s scenario, p int, ours, peer time.Duration, c conditions) report.Goal
 	switch {
 	case s.speed == 1:
 		g.Limit = 1.1
+	case s.shared && p == 95:
+		g.Limit = 0.85
 	case peer >= s.heavy && peer <= s.heavy+floorRange:
 		g.Limit = float64(peer+tie) / float64(peer)
 		g.Note = fmt.Sprintf("leastconn is at the service time of %s, which no balancer can beat, so a tie within %s passes", s.heavy, tie)

@@ -26,7 +26,9 @@ func TestUserArrivalsDependOnlyOnTheSeed(t *testing.T) {
 
 func TestGeneratedUsersProduceEachScenariosLoad(t *testing.T) {
 	const length = 2 * time.Hour
-	busyWorkers := map[string]float64{"equal": 0.7 * 4, "slow": 0.7 * 3.25, "reload": 0.7 * 3.3, "workers": 0.85 * 26, "websocket": 0.7 * 3.25}
+	busyWorkers := map[string]float64{
+		"equal": 0.7 * 4, "slow": 0.7 * 3.25, "reload": 0.7 * 3.3, "workers": 0.85 * 26, "websocket": 0.7 * 3.25, "shared": 0.7 * 3.25,
+	}
 	for _, s := range scenarios() {
 		var work float64
 		doors := map[int]bool{}
@@ -109,6 +111,15 @@ func TestGoalRequiresUsherToBeatLeastconnOnUnequalEngines(t *testing.T) {
 		_, goals := results([]scenario{c.scenario}, map[string]*[balancerCount]durations{c.scenario.name: &w}, c.conditions)
 		if len(goals) != 2 || goals[0].Verdict() != c.want || goals[1].Verdict() != c.want {
 			t.Errorf("%s: goals = %+v, want two that are %s", c.name, goals, c.want)
+		}
+	}
+}
+
+func TestSharedEnginesMustBeatLeastconnByAMargin(t *testing.T) {
+	shared, calm := scenario{speed: 0.25, shared: true}, conditions{lateness: ms, idle: 0.5}
+	for ours, want := range map[time.Duration]string{850 * ms: "reached", 851 * ms: "MISSED"} {
+		if got := goal(shared, 95, ours, time.Second, calm).Verdict(); got != want {
+			t.Errorf("the goal for %s against 1s is %s, want %s", ours, got, want)
 		}
 	}
 }

@@ -153,6 +153,9 @@ func (s *builtinServer) close() error {
 
 // qlikDrivers returns an engine's drivers for Qlik's products. They do nothing until engine.driver selects one.
 func qlikDrivers(q config.Qlik, e engine.Config, roots *x509.CertPool, o Options) map[string]engine.ProductDriver {
+	if e.FromCluster && !engine.IsLoopback(e.URL) {
+		return map[string]engine.ProductDriver{engine.DriverQlikSense: qlik.Unlisted{}, engine.DriverQlikView: qlik.Unlisted{}}
+	}
 	host := e.URL.Hostname()
 	return map[string]engine.ProductDriver{
 		engine.DriverQlikSense: &qlik.Sense{Dial: o.Dial, Host: host, ServerName: cmp.Or(q.ServerName, host), Certificates: q.Certificates},

@@ -24,6 +24,7 @@ func TestLevel14CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.replacedEngines(false)
 	r.steadyRuns("before")
 	r.sharedEngines(false)
+	r.localRoles(false)
 	r.toLevel(14)
 	r.reaches(true)
 	r.firstAppsEngine(true)
@@ -31,6 +32,7 @@ func TestLevel14CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.replacedEngines(true)
 	r.steadyRuns("after")
 	r.sharedEngines(true)
+	r.localRoles(true)
 	r.laterSettings(14)
 	r.snapshot("end.snapshot.gz")
 	if testkit.Updating() {

@@ -70,6 +70,7 @@ const (
 	levelKeepSignIns     = 14 // a wider allow list, or the same sign_in.provider, signs no one out
 	levelReplacedEngines = 14 // an engine's drain and weight end when its application drops its URL
 	LevelSharedEngines   = 14 // several nodes forward to one server that has no agent
+	LevelLocalRoles      = 14 // a local user has an own entry in sign_in.roles, which is removed with the user
 	LevelSteadyRuns      = 14 // starts extend leases, a late all-of is recorded, restarts keep own tasks, and any reload can spread
 )
 

@@ -35,11 +35,19 @@ func (v View) Users() []*User { return all[*User](v.txn, tableUsers) }
 type PutUser struct {
 	User User // Meta, By and At are ignored
 	If   Match
+	Role Role // for the user's entry in sign_in.roles; "" keeps the entry
 }
 
 func (*PutUser) kind() Kind { return KindPutUser }
 func (c *PutUser) auditSummary() (string, string) {
 	return clip(c.User.Name, 256), clip("groups "+strings.Join(c.User.Groups, ","), 256)
+}
+
+func (c *PutUser) level() uint32 {
+	if c.Role != "" {
+		return LevelLocalRoles
+	}
+	return 0
 }
 
 func (c *PutUser) apply(t *tx) *Error {
@@ -70,7 +78,10 @@ func (c *PutUser) apply(t *tx) *Error {
 	}
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
 	t.put(tableUsers, &row)
-	return nil
+	if c.Role == "" || levelIn(t.txn) < LevelLocalRoles { // Older nodes would not decode the field.
+		return nil
+	}
+	return t.setUserRole(row.Name, c.Role)
 }
 
 func (u *User) check() *Error {
@@ -96,7 +107,7 @@ func (u *User) auditFields() []auditField {
 
 var _ auditedRow = (*User)(nil)
 
-// RemoveUser deletes a local user, signs them out and revokes their tokens.
+// RemoveUser deletes a local user, signs them out, revokes their tokens and removes their own role.
 type RemoveUser struct {
 	Name string
 	If   Match
@@ -119,7 +130,7 @@ func (c *RemoveUser) apply(t *tx) *Error {
 	t.del(tableUsers, old)
 	ignoreCase := UserIgnoreCase.In(viewOf(t.txn)) // A token that was created before this setting was enabled may have a mixed-case name.
 	t.revokeUserTokens(func(k *UserToken) bool { return k.User == c.Name || ignoreCase && strings.ToLower(k.User) == c.Name })
-	return nil
+	return t.dropUserRole(c.Name)
 }
 
 // Limits on user tokens.

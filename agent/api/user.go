@@ -10,6 +10,7 @@ import (
 type UserChange struct {
 	Groups   []string `json:"groups,omitempty"`
 	Password string   `json:"password,omitempty"` // "" keeps the current password
+	Role     string   `json:"role,omitempty"`     // for the user's entry in sign_in.roles; "" keeps the entry, and "none" removes it
 }
 
 // User is a local user, whose account the cluster stores. The API never returns the password.
@@ -18,6 +19,8 @@ type User struct {
 	Row
 	Name   string    `json:"name"`
 	Groups []string  `json:"groups,omitempty"`
+	Role   string    `json:"role,omitempty"` // the most powerful role that sign_in.roles gives the user, also through a group
+	Rule   string    `json:"rule,omitempty"` // the entry that gives it
 	By     string    `json:"by"`
 	At     time.Time `json:"at,omitzero"`
 

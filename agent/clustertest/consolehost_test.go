@@ -287,3 +287,37 @@ func TestFilesAndLinksWorkThroughAnyDoor(t *testing.T) {
 		transfer("without n2")
 	})
 }
+
+func TestDirectoryUserDoesNotInheritTheRoleOfALocalUser(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1)
+		n, ctx := c.Node(1), t.Context()
+		startDirectory(t, c)
+		c.newVisitor(n)
+		set(t, n, "api.host", "admin.example")
+		if u, err := n.API().PutUser(ctx, "ada", api.UserChange{Password: "local pass", Role: "author"}); err != nil || u.Role != "author" {
+			t.Fatalf("PutUser = %+v, %v; want an author", u, err)
+		}
+		c.succeeds(n.API().PutProvider(ctx, "corp", api.ProviderChange{Secret: ldaptest.ServicePassword, ProviderSpec: api.ProviderSpec{
+			Kind: "ldap", URLs: []string{"ldap://127.0.0.1"}, BindName: ldaptest.ServiceName, Allow: []string{"group:finance"},
+		}}))
+		c.succeeds(n.API().UseProvider(ctx, "corp", api.ProviderUse{URL: atConsole}))
+		expect := func(who, password string, want bool) {
+			t.Helper()
+			v := c.newVisitor(n)
+			c.Settle()
+			form, _ := v.follow(atConsole+"/console/sign-in", nil)
+			last, status := v.follow(form, url.Values{"username": {"ada"}, "password": {password}})
+			if admitted := last == atConsole+"/console/" && status == "200"; admitted != want {
+				t.Errorf("%s ends at %s with %s, want the console: %t", who, last, status, want)
+			}
+		}
+		expect("the local user", "local pass", true)
+		testkit.OK(t, n.API().RemoveUser(ctx, "ada"))
+		set(t, n, "sign_in.roles", "local:ada=author")
+		expect("the directory's user", "ada pass", false)
+		set(t, n, "sign_in.roles", "user:ada=author")
+		expect("the directory's user with an entry by name", "ada pass", true)
+	})
+}

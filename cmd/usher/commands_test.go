@@ -209,6 +209,7 @@ func commandLines(imports string) []commandLine {
 		{"provider-add-own", []string{"provider", "add", "own", "--kind", "local"}},
 		{"user-add", []string{"user", "add", "night", "--password-file", "testdata/password.txt", "--group", "guests"}},
 		{"user-set", []string{"user", "set", "night", "--group", "guests", "--group", "finance"}},
+		{"user-set-role", []string{"user", "set", "night", "--role", "author"}},
 		{"user-password", []string{"user", "password", "night", "--password-file", "testdata/password.txt"}},
 		{"user-list", []string{"user", "list"}},
 		{"user-remove", []string{"user", "remove", "night", "--yes"}},

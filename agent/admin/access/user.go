@@ -20,7 +20,7 @@ const MaxPassword = 1024
 func (h *handlers) userRoutes() []rest.Route {
 	const one = "/v1/users/{user}"
 	return []rest.Route{
-		rest.ListRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, rest.WithTables(fsm.InSignIns)),
+		rest.ListRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, rest.WithTables(fsm.InSignIns|fsm.InSettings)),
 		rest.ShowRoute(one, fsm.RoleViewer, "Show a local user", showUser, rest.WithTables(fsm.InSignIns|fsm.InSettings|fsm.InGrants)),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser, "Create or update a local user; a new password signs the user out", h.putUser,
 			rest.WithCondition),
@@ -29,7 +29,7 @@ func (h *handlers) userRoutes() []rest.Route {
 }
 
 func listUsers(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.User], error) {
-	return rest.ListOf(w, v.Users(), func(u *fsm.User) string { return u.Name }, userOf), nil
+	return rest.ListOf(w, v.Users(), func(u *fsm.User) string { return u.Name }, func(u *fsm.User) api.User { return userOf(v, u) }), nil
 }
 
 func showUser(c *rest.Call, v fsm.View) (api.User, error) {
@@ -38,7 +38,7 @@ func showUser(c *rest.Call, v fsm.View) (api.User, error) {
 
 func userIn(v fsm.View, name string) (api.User, error) {
 	if row := v.User(name); row != nil {
-		out := userOf(row)
+		out := userOf(v, row)
 		out.NamedIn = grant.NamedIn(v, name)
 		return out, nil
 	}
@@ -47,8 +47,9 @@ func userIn(v fsm.View, name string) (api.User, error) {
 	return api.User{}, p
 }
 
-func userOf(u *fsm.User) api.User {
-	return api.User{Row: rest.RowOf(u.Meta), Name: u.Name, Groups: u.Groups, By: u.By, At: u.At.Time()}
+func userOf(v fsm.View, u *fsm.User) api.User {
+	role, rule := grant.RoleOf(v, grant.Account{Provider: fsm.SignInProvider.In(v), Name: u.Name, Local: u})
+	return api.User{Row: rest.RowOf(u.Meta), Name: u.Name, Groups: u.Groups, Role: string(role), Rule: rule, By: u.By, At: u.At.Time()}
 }
 
 func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
@@ -62,7 +63,7 @@ func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
 			return api.User{}, err
 		}
 	}
-	if _, err := c.Propose(&fsm.PutUser{User: row, If: c.Condition.Match}); err != nil {
+	if _, err := c.Propose(&fsm.PutUser{User: row, If: c.Condition.Match, Role: fsm.Role(in.Role)}); err != nil {
 		return api.User{}, err
 	}
 	return userIn(c.View, row.Name)

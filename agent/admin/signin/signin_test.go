@@ -25,6 +25,7 @@ func TestUserGetsTheHighestMatchingRole(t *testing.T) {
 		{"nobody is named", "", "", ""},
 		{"by a group", "group:bi-admins=admin", fsm.RoleAdmin, "group:bi-admins=admin"},
 		{"by name", "user:ada@corp.example=viewer", fsm.RoleViewer, "user:ada@corp.example=viewer"},
+		{"a local user of her name", "local:ada@corp.example=admin", "", ""},
 		{"somebody else", "user:eve@corp.example=admin,group:hr=admin", "", ""},
 		{"a group in another case", "group:FINANCE=admin", fsm.RoleAdmin, "group:FINANCE=admin"},
 		{"a user is no group", "user:finance=admin,group:ada@corp.example=admin", "", ""},

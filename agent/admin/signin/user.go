@@ -128,31 +128,9 @@ func (p *userCookie) Recheck(who rest.Caller, v fsm.View, now time.Time) error {
 	return nil
 }
 
-// roleOf returns the user's role and the entry of sign_in.roles that grants it. The most powerful matching role wins, and the first
-// entry wins a tie. If no entry matches, the role is "".
+// roleOf returns the user's role and the entry of sign_in.roles that grants it. If no entry matches, the role is "".
 func roleOf(v fsm.View, p *pass.Pass) (role fsm.Role, by string) {
-	all, _ := grant.Operators(fsm.TextKey(fsm.SignInRoles).In(v))
-	in := p.In
-	if local := grant.LocalUser(v, p.Subject); local != nil {
-		in = grant.MemberOf(local.Groups)
-	}
-	for _, o := range all {
-		matches := o.IsGroup && in(o.Name) || !o.IsGroup && rest.CanonicalUser(v, o.Name) == p.Name
-		if matches && (o.Provider == "" || o.Provider == p.Provider) && rank(o.Role) > rank(role) {
-			role, by = o.Role, o.Text
-		}
-	}
-	return role, by
-}
-
-// rank returns the number of roles that r includes.
-func rank(r fsm.Role) (n int) {
-	for _, other := range fsm.Roles() {
-		if r.Includes(other) {
-			n++
-		}
-	}
-	return n
+	return grant.RoleOf(v, grant.Account{Provider: p.Provider, Name: p.Name, In: p.In, Local: grant.LocalUser(v, p.Subject)})
 }
 
 // A terminal gets its permissions from a browser. usher login generates a secret and has the user open the console with the

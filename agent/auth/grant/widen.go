@@ -445,7 +445,7 @@ func NamedIn(v fsm.View, user string) (out []string) {
 		}
 	}
 	operators, _ := Operators(fsm.TextKey(fsm.SignInRoles).In(v))
-	if slices.ContainsFunc(operators, func(o Operator) bool { return !o.IsGroup && strings.EqualFold(o.Name, user) }) {
+	if slices.ContainsFunc(operators, func(o Operator) bool { return !o.IsGroup && !o.IsLocal && strings.EqualFold(o.Name, user) }) {
 		out = append(out, SettingRoles)
 	}
 	return out

@@ -21,6 +21,7 @@ import (
 
 func userCommand(p *command.Program) *cli.Command {
 	groups := command.RepeatedFlag("group", "NAME", "group that the user belongs to, for grants")
+	role := command.StringFlag("role", "ROLE", "role of this local account in the console and the API, such as author or admin, or none")
 	password := command.StringFlag("password-file", "FILE", "file that contains the password; - is standard input (default: prompt for it)")
 	return &cli.Command{
 		Name: "user", Usage: "manage local users, and sign users out",
@@ -29,13 +30,13 @@ func userCommand(p *command.Program) *cli.Command {
 				Name: "add", Usage: "add a local user with a password", ArgsUsage: "USER",
 				Description: "Local users can sign in if the active provider is of kind local or ldap. The cluster stores only a hash " +
 					"of the password.",
-				Flags: []cli.Flag{password, groups}, Action: p.Action(command.Exactly(1), userAdd),
+				Flags: []cli.Flag{password, groups, role}, Action: p.Action(command.Exactly(1), userAdd),
 			},
 			{
-				Name: "set", Usage: "change a local user's groups", ArgsUsage: "USER",
+				Name: "set", Usage: "change a local user's groups or role", ArgsUsage: "USER",
 				Description: "The groups that you specify replace the current ones; --group '' removes them all. The change takes " +
 					"effect within seconds, also for open pages, the console and terminals.",
-				Flags: []cli.Flag{groups}, Action: p.Action(command.Exactly(1), userSet),
+				Flags: []cli.Flag{groups, role}, Action: p.Action(command.Exactly(1), userSet),
 			},
 			{
 				Name: "password", Usage: "change a local user's password", ArgsUsage: "USER",
@@ -104,13 +105,29 @@ func userGroups(c *command.Call) []string {
 	return groups
 }
 
+// userRole returns the value of --role for the API. It fails before the user has typed a password in vain.
+func userRole(c *command.Call) (string, error) {
+	if !c.CLI.IsSet("role") {
+		return "", nil
+	}
+	role := cmp.Or(fsm.Role(c.CLI.String("role")), fsm.NoRole)
+	if role != fsm.NoRole && !role.Valid() {
+		return "", command.Usage("use one of "+grant.RoleNames()+", or none", "--role: there is no role %.32q", role)
+	}
+	return string(role), nil
+}
+
 func userAdd(c *command.Call) error {
+	role, err := userRole(c)
+	if err != nil {
+		return err
+	}
 	password, err := newPassword(c)
 	if err != nil {
 		return err
 	}
 	u, err := command.Request(c, func(ctx context.Context) (api.User, error) {
-		return c.API.PutUser(ctx, c.Arg(0), api.UserChange{Groups: userGroups(c), Password: password}, api.IfAbsent())
+		return c.API.PutUser(ctx, c.Arg(0), api.UserChange{Groups: userGroups(c), Password: password, Role: role}, api.IfAbsent())
 	})
 	if command.IsCode(err, api.CodePrecondition) {
 		return command.Failed("change the password with usher user password "+c.Arg(0), "there is already a user %s", c.Arg(0))
@@ -124,10 +141,16 @@ func userAdd(c *command.Call) error {
 }
 
 func userSet(c *command.Call) error {
-	if !c.CLI.IsSet("group") {
+	if !c.CLI.IsSet("group") && !c.CLI.IsSet("role") {
 		return command.Usage("see usher user set --help", "there is nothing to change")
 	}
-	return userChange(c, func(u *api.UserChange) error { u.Groups = userGroups(c); return nil })
+	return userChange(c, func(u *api.UserChange) (err error) {
+		if c.CLI.IsSet("group") {
+			u.Groups = userGroups(c)
+		}
+		u.Role, err = userRole(c)
+		return err
+	})
 }
 
 func userPassword(c *command.Call) error {
@@ -157,14 +180,17 @@ func localUser(c *command.Call) (api.User, error) {
 }
 
 func userPrint(c *command.Call, u api.User) error {
+	if c.CLI.IsSet("role") && u.Role != "" && u.Role != c.CLI.String("role") {
+		c.Warn("%s has the role %s, because %s also has the entry %s", u.Name, u.Role, grant.SettingRoles, u.Rule)
+	}
 	return c.Print(u, func(o *output.Printer) {
-		o.Facts("user", u.Name, "groups", strings.Join(u.Groups, ", "), "changed", c.RelativeTime(u.At)+" by "+u.By)
+		o.Facts("user", u.Name, "groups", strings.Join(u.Groups, ", "), "role", u.Role, "changed", c.RelativeTime(u.At)+" by "+u.By)
 	})
 }
 
 func userList(c *command.Call) error {
-	return command.PrintList(c, c.API.Users, []string{"USER", "GROUPS", "CHANGED"}, func(u api.User) []string {
-		return []string{u.Name, strings.Join(u.Groups, ", "), c.RelativeTime(u.At) + " by " + u.By}
+	return command.PrintList(c, c.API.Users, []string{"USER", "GROUPS", "ROLE", "CHANGED"}, func(u api.User) []string {
+		return []string{u.Name, strings.Join(u.Groups, ", "), u.Role, c.RelativeTime(u.At) + " by " + u.By}
 	})
 }
 

@@ -30,3 +30,32 @@ func TestShortPasswordIsSetWithAWarning(t *testing.T) {
 		t.Errorf("set a short password: exit %d, %q; want exit 0 and a warning", code, warning)
 	}
 }
+
+func TestUsingTheLocalProviderCreatesItUnlessThatFails(t *testing.T) {
+	const path = " /v1/providers/local"
+	missing, found := refused(404, api.CodeNotFound, "no", ""), api.Provider{Name: "local"}
+	for name, tt := range map[string]struct {
+		provider, use any
+		want, not     []string
+	}{
+		"new":      {missing, api.ProviderInUse{}, []string{"exit 0", "PUT" + path, `"kind":"local"`}, []string{"DELETE"}},
+		"existing": {found, refused(409, api.CodeConflict, "no user", ""), []string{"no user"}, []string{"PUT", "DELETE"}},
+		"refused":  {missing, refused(409, api.CodeConflict, "no user", ""), []string{"no user", "DELETE" + path}, []string{"exit 0"}},
+	} {
+		f, server := newFixture(t), newFakeAPI(t)
+		server.on("GET"+path, tt.provider)
+		server.on("PUT"+path, found)
+		server.on("POST"+path+"/use", tt.use)
+		expectParts(t, name, runCommand(t, f, server, "provider", "use", "local"), tt.want, tt.not)
+	}
+}
+
+func TestRoleFlagRefusesUnknownRolesAndNamesAnEntryThatWins(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	ada := api.User{Name: "ada", Groups: []string{"it"}, Role: "admin", Rule: "group:it=admin"}
+	server.on("GET /v1/users/ada", ada)
+	server.on("PUT /v1/users/ada", ada)
+	expectParts(t, "unknown", runCommand(t, f, server, "user", "add", "ada", "--role", "boss"), []string{"exit 2", "author"}, []string{"PUT"})
+	expectParts(t, "removed", runCommand(t, f, server, "user", "set", "ada", "--role", ""),
+		[]string{`{"groups":["it"],"role":"none"}`, "has the entry group:it=admin"}, nil)
+}

@@ -14,8 +14,9 @@ func providerUseCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "use", Usage: "make users sign in with a provider", ArgsUsage: "NAME",
 		Description: "Tests the provider, and then sets sign_in.provider, sign_in.url and user.source in one change. It changes nothing " +
-			"if no one could then sign in. For example:\n" +
-			"  usher provider add own --kind local\n  usher user add ada\n  usher provider use own",
+			"if no one could then sign in. The name local creates the provider for local users, unless a provider has that name. " +
+			"For example:\n" +
+			"  usher user add ada\n  usher provider use local",
 		Flags: []cli.Flag{
 			command.StringFlag("url", "URL", "address at which users sign in (default: sign_in.url, or else the only host with --https)"),
 			command.YesFlag(),
@@ -24,13 +25,38 @@ func providerUseCommand(p *command.Program) *cli.Command {
 	}
 }
 
+// addLocalProvider creates the provider named local, unless it exists. The provider is removed again if it cannot be used.
+func addLocalProvider(c *command.Call) error {
+	_, err := command.InvokeWith(c, c.API.Provider, localKind)
+	if !command.IsCode(err, api.CodeNotFound) {
+		return err
+	}
+	p, err := providers(c).Add(localKind, api.ProviderChange{ProviderSpec: api.ProviderSpec{Kind: localKind}})
+	if err != nil {
+		return err
+	}
+	c.Undo = append(c.Undo, func() {
+		err := c.Do(func(ctx context.Context) error { return c.API.RemoveProvider(ctx, localKind, api.IfMatch(p.Etag)) })
+		if err != nil {
+			c.Warn("the new provider %s stays: %v", localKind, err)
+		}
+	})
+	return nil
+}
+
 func providerUse(c *command.Call) error {
+	if c.Arg(0) == localKind {
+		if err := addLocalProvider(c); err != nil {
+			return err
+		}
+	}
 	u, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.ProviderInUse, error) {
 		return c.API.UseProvider(ctx, c.Arg(0), api.ProviderUse{URL: c.CLI.String("url")}, widen)
 	})
 	if err != nil {
 		return err
 	}
+	c.Undo = nil
 	return c.Print(u, func(o *output.Printer) {
 		o.Line("users now sign in at %s with provider %s", u.URL, u.Name)
 		if u.Callback != "" {

@@ -43,6 +43,7 @@ func newPackaged(t *testing.T, more string) *packaged {
 	p.fakeInitResult(p.dir)
 	p.Vars["USHER_JOIN_TOKEN"] = "ushj_x"
 	p.host.Examiner, p.host.AppsConfig = &fakeExaminer{unit: &doctor.Unit{Load: "loaded"}}, filepath.Join(t.TempDir(), "apps.yaml")
+	p.host.AppsFolder = filepath.Join(t.TempDir(), "apps")
 	p.host.Manage = func(_ context.Context, verb, unit string) error {
 		if verb == "is-active" || verb+" "+unit == p.broken {
 			return errors.New("no")
@@ -121,6 +122,11 @@ func TestStartThatCannotWorkChangesNothing(t *testing.T) {
 		{"init --apps", "engines: none", "", nil, command.ExitPermanent, "engines: none"},
 		{"init --apps", "engines: [apps=http://a:1]", "", nil, command.ExitPermanent, "another engine has that name"},
 		{"init --apps --data-dir /other", "", "", nil, command.ExitUsage, "works only for"},
+		{"init --apps --domain corp.internal", "", ":443", nil, command.ExitFailed, "HTTPS needs :443"},
+		{"init --apps --domain https://corp.internal", "", "", nil, command.ExitUsage, "is not a domain name"},
+		{"init --apps --domain co.uk", "", "", nil, command.ExitUsage, "public suffix"},
+		{"init --domain corp.internal", "", "", nil, command.ExitUsage, "add --start"},
+		{"init --start --domain corp.internal --data-dir /other", "", "", nil, command.ExitUsage, "--host admin.corp.internal"},
 		{"service start", "", "", nil, command.ExitPermanent, "there is no node"},
 		{"init --apps", "", "", &setup.Membership{}, command.ExitPermanent, "sudo usher service start --apps"},
 		{"join 10.0.0.1", "", "", &setup.Membership{ForeignToken: true}, command.ExitPermanent, "usher leave --purge"},

@@ -265,6 +265,14 @@ func (f *Folder) identify() (takes bool, know indexTrust, err error) {
 	return true, indexLost, nil
 }
 
+// Owner returns the Library and Born of the Config with which a folder was claimed. ok is false if it has no readable marker.
+func Owner(dir string) (library uint64, born int64, ok bool) {
+	var m markerFile
+	b, err := durable.ReadFile(filepath.Join(dir, marker), 1<<16)
+	ok = err == nil && json.Unmarshal(b, &m) == nil
+	return m.ID, m.Born, ok
+}
+
 func (f *Folder) readMarker() (markerFile, error) {
 	var m markerFile
 	b, err := f.root.ReadFile(marker)

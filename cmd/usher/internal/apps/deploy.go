@@ -124,7 +124,7 @@ func setUp(c *command.Call, host string) error {
 			"the apps are already served at %s", strings.Join(a.Hosts, ", "))
 	}
 	if a.Name == "" {
-		if err := checkUnclaimed(c); err != nil {
+		if err := CheckUnclaimed(c); err != nil {
 			return err
 		}
 	}
@@ -154,8 +154,8 @@ func setUp(c *command.Call, host string) error {
 	return err
 }
 
-// checkUnclaimed fails if the folder of a closed engine holds apps. The new application would publish them without their earlier grants.
-func checkUnclaimed(c *command.Call) error {
+// CheckUnclaimed fails if the folder of a closed engine holds apps. The new application would publish them without their earlier grants.
+func CheckUnclaimed(c *command.Call) error {
 	l, err := awaitEngines(c)
 	for _, e := range l.Engines {
 		if e.Unclaimed != "" {

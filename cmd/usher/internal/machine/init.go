@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -26,7 +27,8 @@ import (
 
 func (h *Host) initCommand() *cli.Command {
 	name := command.WithDefault(command.StringFlag("cluster-name", "NAME", "name of the cluster"), "usher")
-	flags := append([]cli.Flag{startFlag(), appsFlag(), name}, command.ConfigFlags("data-dir", "name", "bind", "advertise", "door")...)
+	flags := append([]cli.Flag{startFlag(), appsFlag(), domainFlag(), name},
+		command.ConfigFlags("data-dir", "name", "bind", "advertise", "door")...)
 	return &cli.Command{
 		Name: "init", Usage: "create a cluster with this machine as its first node",
 		Description: "Writes the node's identity and the cluster's initial state to the data directory. It prints the admin token, " +
@@ -93,20 +95,44 @@ func (h *Host) initRun(c *cli.Context) error {
 	if err := h.printNewCluster(c, cfg, r, start != nil); err != nil || start == nil {
 		return err
 	}
-	if err := start.run(c.Context); err != nil || c.String("output") == command.FormatJSON {
+	if err := start.run(c.Context); err != nil {
 		return err
 	}
-	return h.Emit(c, nil, func(o *output.Printer) {
-		start.printStatus(o)
-		line := hint.For(h.Facts.Windows).Sudo + joinWords([]string{r.Advertise}, true)
-		if start.withApps {
+	return start.finishInit(c, r)
+}
+
+// finishInit sets up the domain, if there is one, and says how to continue. It prints the join token even if the domain has failed.
+func (s *starter) finishInit(c *cli.Context, r setup.InitResult) error {
+	var failure error
+	if s.domain != nil {
+		failure = s.setUpDomain(c)
+	}
+	hasRoot := s.domain != nil && s.domain.fingerprint != ""
+	if c.String("output") == command.FormatJSON { // The result has been printed before the start.
+		if hasRoot {
+			fmt.Fprintln(s.Stderr, s.domain.instructions(r.Advertise))
+		}
+		return failure
+	}
+	err := s.Emit(c, nil, func(o *output.Printer) {
+		s.printStatus(o)
+		if hasRoot {
+			for line := range strings.SplitSeq("\n"+s.domain.instructions(r.Advertise), "\n") {
+				o.Line("%s", line)
+			}
+		}
+		line := hint.For(s.Facts.Windows).Sudo + joinWords([]string{r.Advertise}, true)
+		if s.withApps {
 			line += " --apps"
 		}
 		o.Line("\nTo join other machines, run this on each:\n\n  %s", line)
 		o.Line("\nIt asks for this join token (for %s, expires %s):\n\n  %s", output.Plural(r.JoinUses, "machine"),
-			h.RelativeTime(r.JoinExpires), r.JoinToken)
-		start.printNext(o)
+			s.RelativeTime(r.JoinExpires), r.JoinToken)
+		if failure == nil {
+			s.printNext(o)
+		}
 	})
+	return cmp.Or(failure, err)
 }
 
 // PrintNewCluster prints the secrets and next steps for a new cluster.

@@ -51,13 +51,14 @@ type Host struct {
 	Manage     func(ctx context.Context, verb, unit string) error // applies a verb of systemctl to a service
 	Listen     func(network, address string) (net.Listener, error)
 	AppsConfig string // the apps engine's file
+	AppsFolder string // the folder that its service serves
 }
 
 // NewHost returns a host for the real machine.
 func NewHost(p *command.Program) *Host {
 	return &Host{
 		Program: p, Node: systemNode{version: p.Build.Version, createAsOwner: pki.CreateAsOwner}, Examiner: systemExaminer{},
-		Manage: manageService, Listen: net.Listen, AppsConfig: appsConfig,
+		Manage: manageService, Listen: net.Listen, AppsConfig: appsConfig, AppsFolder: filepath.Join(agent.SharedLibraryDir, api.AppsLibrary),
 	}
 }
 

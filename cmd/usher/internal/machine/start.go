@@ -86,12 +86,14 @@ type starter struct {
 	cfg                config.Config
 	isNew, withApps    bool
 	nodeFile, appsFile fileEdit
+	domain             *domain    // nil without init --domain
+	hasAppsHost        bool       // the cluster has the application for apps
 	status             api.Status // set by run, unless the agent has no socket
 }
 
 // planIfAsked is planStart for init and join. It returns nil if the command does not ask for a start, or if there is no service.
 func (h *Host) planIfAsked(c *cli.Context, cfg config.Config, isNew bool) (*starter, error) {
-	if c.Bool("apps") || c.Bool("start") && h.isService(c) {
+	if c.Bool("apps") || c.IsSet("domain") || c.Bool("start") && h.isService(c) {
 		return h.planStart(c, cfg, isNew)
 	}
 	return nil, nil
@@ -103,6 +105,9 @@ func (h *Host) planStart(c *cli.Context, cfg config.Config, isNew bool) (s *star
 	if s.withApps && (h.Facts.Windows || !h.isService(c)) {
 		return nil, command.Usage("omit it, and run usher engine --apps DIR yourself; see docs/serve/apps.md",
 			"--apps works only for a node that is installed as a service of systemd")
+	}
+	if s.domain, err = h.planDomain(c, cfg); err != nil {
+		return nil, err
 	}
 	given := config.Environment(h.Env)
 	maps.Copy(given, config.Flags(command.GivenFlags(c)))
@@ -126,6 +131,9 @@ func (s *starter) checkPorts(ctx context.Context) error {
 			{"the cluster port", s.cfg.Cluster.Bind, ", or choose another with --bind :PORT"},
 			{"the admin API", s.cfg.API.Listen, ", or set api.listen in " + s.DefaultConfig},
 		}
+	}
+	if s.domain != nil {
+		ports = append(ports, port{"HTTPS", ":443", ", or omit --domain and set door.https_port"})
 	}
 	if s.withApps && s.Manage(ctx, "is-active", appsUnit) != nil {
 		ports = append(ports, port{"the engine for apps", appsListen, ""})
@@ -161,8 +169,11 @@ func (s *starter) run(ctx context.Context) error {
 	if s.withApps {
 		flag, log = " --apps", log+" -u "+appsUnit
 	}
-	return command.Failed(fmt.Sprintf("look for the cause with %s%s, then run %[1]susher service start%[3]s", shell.Sudo, log, flag),
-		"this machine is a node, but its start failed: %w", err)
+	next := fmt.Sprintf("look for the cause with %s%s, then run %[1]susher service start%[3]s", shell.Sudo, log, flag)
+	if s.domain != nil {
+		next += "; to set up the domain, then " + s.domain.commands()
+	}
+	return command.Failed(next, "this machine is a node, but its start failed: %w", err)
 }
 
 func (s *starter) startUnits(ctx context.Context, g *command.Progress) error {
@@ -175,6 +186,9 @@ func (s *starter) startUnits(ctx context.Context, g *command.Progress) error {
 		}
 	}
 	g.Show("starting the service")
+	if err := s.setOldAppsAside(ctx, g); err != nil {
+		return err
+	}
 	var steps [][2]string
 	if s.appsFile.changes() { // the engine reads its file only when it starts
 		steps = append(steps, [2]string{"stop", appsUnit})
@@ -190,9 +204,14 @@ func (s *starter) startUnits(ctx context.Context, g *command.Progress) error {
 	return nil
 }
 
+// connect returns a client for this node's agent, whatever cluster the user has logged in to.
+func (s *starter) connect() (*api.Client, error) {
+	return api.NewClient(api.ClientConfig{Address: ipc.Address(s.cfg.API.Socket), UserAgent: "usher/" + s.Build.Version})
+}
+
 // await waits until the agent has the state and the apps engine is healthy. A new node must also have a quorum.
 func (s *starter) await(ctx context.Context, g *command.Progress) error {
-	client, err := api.NewClient(api.ClientConfig{Address: ipc.Address(s.cfg.API.Socket), UserAgent: "usher/" + s.Build.Version})
+	client, err := s.connect()
 	if err != nil {
 		return err
 	}
@@ -247,6 +266,8 @@ func (s *starter) check(ctx context.Context, client *api.Client) (err error) {
 	if !s.withApps || !s.status.Quorum {
 		return nil
 	}
+	_, err = client.Application(ctx, appsEngine)
+	s.hasAppsHost = err == nil
 	e, err := client.Engine(ctx, peer.MakeEngineID(s.status.Node.ID, appsEngine))
 	if err == nil && e.Health != peer.Healthy {
 		return fmt.Errorf("the engine for apps is not healthy: %s", e.Error)
@@ -280,6 +301,10 @@ func (s *starter) printStatus(o *output.Printer) {
 func (s *starter) printNext(o *output.Printer) {
 	sudo := hint.For(s.Facts.Windows).Sudo
 	switch {
+	case s.domain != nil:
+		s.domain.printNext(o)
+	case s.hasAppsHost:
+		o.Line("\nnext: this node now runs the cluster's apps; %susher app list shows them", sudo)
 	case s.withApps:
 		o.Line("\nnext: deploy a Shiny or Streamlit app. Only the first one needs --host, the name that users will open:\n\n"+
 			"  %susher app deploy DIR --host HOST", sudo)

@@ -93,6 +93,12 @@ func editNodeFile(file []byte, given config.Layer, withApps bool) ([]byte, error
 	return config.SetKey(file, "engines", append(engines, appsEntry))
 }
 
+// hasAppsEngine reports whether a valid node's file has the engine that --apps adds.
+func hasAppsEngine(file []byte) bool {
+	has, _ := config.Load("the file", file)
+	return slices.Contains(has["engines"].Texts, appsEntry)
+}
+
 // editAppsFile returns the apps engine's file with isolation and builds turned on, unless an operator has set these keys.
 func editAppsFile(file []byte) (_ []byte, err error) {
 	if _, err := apps.ParseConfig(file); err != nil {

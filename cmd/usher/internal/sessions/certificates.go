@@ -248,7 +248,7 @@ func (h Certificates) AwaitCertificates(stored string) error {
 		return command.Failed("run "+h.again, "%s is stored, but its certificate may not be ordered: %w", stored, err)
 	}
 	for _, host := range h.hosts {
-		x, err := h.awaitOrder(host)
+		x, err := AwaitOrder(c, host)
 		if err != nil {
 			return command.ExplainInterrupt(err, stored+" is stored, and the order continues", "usher cluster certificate list")
 		}
@@ -265,9 +265,10 @@ func (h Certificates) AwaitCertificates(stored string) error {
 	return nil
 }
 
-func (h Certificates) awaitOrder(host string) (x api.DoorCertificate, err error) {
-	err = h.c.PollUntil(func(g *command.Progress) (bool, error) {
-		all, err := command.ListAll(h.c, h.c.API.Certificates)
+// AwaitOrder shows progress until a host has a certificate, or its order has failed or is on hold.
+func AwaitOrder(c *command.Call, host string) (x api.DoorCertificate, err error) {
+	err = c.PollUntil(func(g *command.Progress) (bool, error) {
+		all, err := command.ListAll(c, c.API.Certificates)
 		i := slices.IndexFunc(all.Items, func(x api.DoorCertificate) bool { return x.Name == doorcerts.RowName(host) })
 		if err != nil || i < 0 {
 			return true, cmp.Or(err, command.Failed("usher cluster certificate list", "the cluster orders no certificate for %s", host))
@@ -275,7 +276,7 @@ func (h Certificates) awaitOrder(host string) (x api.DoorCertificate, err error)
 		x = all.Items[i]
 		if x.State == api.CertificatePending && x.Source == api.CertificateFromACME {
 			// An error is ignored, because the next poll reports it.
-			if hold, _ := command.InvokeWith(h.c, h.c.API.Setting, string(fsm.ClusterHold)); hold.Value == "true" {
+			if hold, _ := command.InvokeWith(c, c.API.Setting, string(fsm.ClusterHold)); hold.Value == "true" {
 				g.Show("no certificate is ordered for %s while %s is set", host, fsm.ClusterHold)
 				return true, nil
 			}

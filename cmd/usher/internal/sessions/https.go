@@ -54,7 +54,7 @@ func AskHTTPS(c *command.Call, application string, spec *api.ApplicationSpec) (h
 		h.c, h.plain = c, spec.Settings[httpsKey] == ""
 		return h, nil
 	}
-	spec.Settings = withHTTPS(spec.Settings)
+	spec.Settings = WithHTTPS(spec.Settings)
 	if h.Certificates, err = PrepareCertificates(c, hostNames(spec.Hosts), h.again); err != nil || len(h.created) == 0 || len(h.replaced) > 0 {
 		return h, err
 	}
@@ -100,7 +100,8 @@ func warnOfNewRoots(c *command.Call, hosts []string) {
 	}
 }
 
-func withHTTPS(settings map[string]string) map[string]string {
+// WithHTTPS returns a copy of an application's settings that turns HTTPS on.
+func WithHTTPS(settings map[string]string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, settings)
 	out[httpsKey] = "true"
@@ -167,7 +168,7 @@ func (h *HTTPS) forSignIn(a api.Application) (_ api.Application, err error) {
 	if err != nil || len(wanted.hosts) == 0 {
 		return a, nil //nolint:nilerr // the application is stored as asked, and its problems say what it lacks
 	}
-	h.Certificates, a.Settings = wanted, withHTTPS(a.Settings)
+	h.Certificates, a.Settings = wanted, WithHTTPS(a.Settings)
 	return command.Request(c, func(ctx context.Context) (api.Application, error) {
 		return c.API.PutApplication(ctx, a.Name, a.ApplicationSpec, api.IfMatch(a.Etag))
 	})

@@ -77,7 +77,7 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 	}
 	const deploy, trial = "app deploy ./sales", "POST /v1/apps/sales/trial"
 	ready := api.Trial{State: api.TrialReady, Version: "0a1b2c3d"}
-	failed := api.Trial{State: api.TrialFailed, Detail: "exit status 1", Output: []string{"there is no package called \x1b[2Jx"}}
+	failed := api.Trial{State: api.TrialFailed, Detail: "exit status 1", Output: []string{"there is no package called ‘DT’\x1b[2J"}}
 	run(deploy)
 	run(deploy, trial, trials(ready, failed, failed))
 	run(deploy+" --output json", trial, trials(failed))

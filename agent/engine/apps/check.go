@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -121,7 +122,12 @@ func Warnings(folder fs.FS, files []string) (warnings []string) {
 			warnings = append(warnings, "the packages in "+name+" are not installed; list them in "+requirementsFile+" or "+uvLock)
 		}
 	}
-	if manifest, _ := readIn(folder, "manifest.json"); has("manifest.json") && !json.Valid(manifest) {
+	manifest, _ := readIn(folder, "manifest.json")
+	if listed := packagesInManifest(manifest); has("manifest.json") && len(listed) > 0 && !has(renvLock) {
+		warnings = append(warnings, "the R packages in manifest.json are not installed ("+excerpt.List(listed, 5, ", ")+"); "+
+			"unless the nodes have them, write "+renvLock+" with renv::snapshot()")
+	}
+	if has("manifest.json") && !json.Valid(manifest) {
 		warnings = append(warnings, "manifest.json is not valid JSON, so it does not choose the main file; "+
 			"check it for a byte order mark or a trailing comma")
 	}
@@ -141,6 +147,15 @@ func Warnings(folder fs.FS, files []string) (warnings []string) {
 			strings.Join(private, ", ")+"; to leave them out, list them in "+glob.IgnoreFile)
 	}
 	return warnings
+}
+
+// packagesInManifest returns the R packages that a manifest.json of Posit Connect lists. For Python, it only refers to another file.
+func packagesInManifest(text []byte) []string {
+	var manifest struct {
+		Packages map[string]json.RawMessage `json:"packages"`
+	}
+	_ = json.Unmarshal(text, &manifest) // Another kind of manifest lists none.
+	return names(manifest.Packages)
 }
 
 // IsPersonal reports whether a file is one that R leaves in its user's working directory. A deployment skips those.

@@ -104,5 +104,8 @@ func TestDeploymentNamesFilesThatHaveNoEffectOrMayBePrivate(t *testing.T) {
 	for text, want := range map[string]string{"\ufeff{}": "not valid JSON", `{"a": 1,}`: "not valid JSON", "{}": "!manifest"} {
 		w.has(fmt.Sprint(Warnings(folderOf("manifest.json", text))), want)
 	}
+	const manifest = `{"packages": {"shiny": {}, "DT": {}}}`
+	w.has(fmt.Sprint(Warnings(folderOf("manifest.json", manifest))), "are not installed (DT, shiny)")
+	w.equal("the warnings with a lock file", Warnings(folderOf("manifest.json", manifest, renvLock, "")), "[]")
 	w.equal("the warnings", Warnings(folderOf("pyproject.toml", "dependencies = []", uvLock, "")), "[]")
 }

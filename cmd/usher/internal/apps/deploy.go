@@ -299,15 +299,21 @@ func nodesIn(trials []api.Trial, states ...string) string {
 func printResult(o *output.Printer, r result) {
 	shown := map[string]bool{} // Most failures are the same on all nodes, so print the output once for each reason.
 	for _, t := range r.Nodes {
+		missing := whatIsMissing(t)
+		started := "version " + t.Version + " has started"
+		if missing != "" && t.Warning != "" {
+			started += ", but " + missing
+		}
 		o.Line("%s: %s", output.NodeName(t.Node), map[string]string{
-			api.TrialReady: "version " + t.Version + " has started", api.TrialFailed: "failed: " + t.Detail,
+			api.TrialReady: started, api.TrialFailed: "failed: " + cmp.Or(missing, t.Detail),
 			api.TrialSkipped: "not tested: " + t.Detail, api.TrialWaiting: "not started: " + t.Detail,
 		}[t.State])
 		if t.State == api.TrialReady && t.Detail != "" {
 			o.Line("  %s", t.Detail)
 		}
-		if why := t.Detail + t.Warning; (t.State == api.TrialFailed || t.Warning != "") && !shown[why] {
-			if shown[why] = true; t.Warning != "" {
+		if why := t.Detail + t.Warning + missing; (t.State == api.TrialFailed || t.Warning != "") && !shown[why] {
+			shown[why] = true
+			if t.Warning != "" {
 				o.Line("warning: %s", t.Warning)
 			}
 			for _, line := range t.Output {

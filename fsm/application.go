@@ -96,7 +96,7 @@ func (v View) Owners() []*Application {
 	if closed := EngineClosed.In(v); len(closed) > 0 {
 		all = append(all, &Application{
 			Name: ClosedEngines, Engines: closed, Maintenance: "Closed",
-			Settings: []Pair{{signInAccess, AccessGranted}, {"user.source", "none"}},
+			Settings: []Pair{{signInAccess, AccessGranted}, {"user.source", SourceNone}},
 		})
 	}
 	return all

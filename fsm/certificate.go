@@ -29,7 +29,7 @@ type Leaf struct {
 	Issuer      string
 	Fingerprint string // SHA-256, in hexadecimal
 	From, Until Stamp
-	Directory   string // the ACME directory that issued it
+	Directory   string // the ACME directory that issued it; a private CA writes values that begin with private: or replaces:
 	Renew       Stamp  // when to order the next certificate
 }
 

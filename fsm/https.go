@@ -114,7 +114,7 @@ func (v View) hostsOf(wanted func(*Application) bool) (hosts []string) {
 			hosts = append(hosts, a.HostNames()...)
 		}
 		if u, err := url.Parse(SignInURL.In(v.For(a))); err == nil && u.Scheme == "https" && u.Hostname() != "" &&
-			(a == nil || UserSource.In(v.For(a)) == "sign-in") {
+			(a == nil || UserSource.In(v.For(a)) == SourceSignIn) {
 			hosts = append(hosts, u.Hostname())
 		}
 	}

@@ -374,7 +374,7 @@ func (v View) NewcomersRefused(now Stamp) string {
 			return ""
 		}
 	}
-	if UserSource.In(v) == "none" {
+	if UserSource.In(v) == SourceNone {
 		return "the remaining license seats require identified users, but user.source is none"
 	}
 	for _, k := range []SeatKind{SeatNamed, SeatDocument} {

@@ -8,6 +8,15 @@ import (
 	"unicode/utf8"
 )
 
+// The values of the setting user.source, which says how doors identify users.
+const (
+	SourceNone        = "none"
+	SourceHeader      = "header"
+	SourceJWT         = "jwt"
+	SourceSignIn      = "sign-in"
+	SourceForwardAuth = "forward-auth"
+)
+
 // Limits on local users.
 const (
 	MaxUsers      = 1_000

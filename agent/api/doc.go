@@ -2,6 +2,6 @@
 //
 //	command line, console, scripts, your programs --> Client --HTTP--> agent/admin
 //
-// The only usher package that it imports is fsm/peer, so programs that use it do not link the server or the state machine. The
-// types stay backward compatible: fields may be added, but a released field keeps its name and meaning.
+// Of usher's packages, it imports only fsm/peer and agent/base/ipc, so programs that use it do not link the server or the state
+// machine. The types stay backward compatible: fields may be added, but a released field keeps its name and meaning.
 package api

@@ -51,7 +51,7 @@ func AccessTo(v fsm.View, a *fsm.Application) (*Access, error) {
 }
 
 // KnowsUsers reports whether the doors learn the names of the application's users.
-func (a *Access) KnowsUsers() bool { return a.source != "none" }
+func (a *Access) KnowsUsers() bool { return a.source != fsm.SourceNone }
 
 func (a *Access) knowsGroups() bool { return signsIn(a.v) || usesForwardAuth(a.v) }
 

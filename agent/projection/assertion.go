@@ -83,7 +83,7 @@ func assertionProblem(v fsm.View, application string) string {
 		return err.Error()
 	// Report nothing for engines with the preset for apps, which configures an identity in advance in case users sign in later.
 	case v.ApplicationKind() == fsm.ServesApps:
-	case len(c.Headers) > 0 && fsm.UserSource.In(v) == "none":
+	case len(c.Headers) > 0 && fsm.UserSource.In(v) == fsm.SourceNone:
 		return "user.source is none, so all users are anonymous"
 	}
 	return ""

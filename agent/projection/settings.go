@@ -243,11 +243,11 @@ func validOwnPath(p string) bool {
 // userField returns the header or cookie that identifies the user of a request.
 func userField(v fsm.View) door.UserSettings {
 	switch source, cookie := fsm.UserSource.In(v), fsm.UserJWTCookie.In(v); {
-	case source == "header":
+	case source == fsm.SourceHeader:
 		return door.UserHeader(fsm.UserHeader.In(v), true)
-	case source == "jwt" && cookie != "":
+	case source == fsm.SourceJWT && cookie != "":
 		return door.UserCookie(cookie)
-	case source == "jwt":
+	case source == fsm.SourceJWT:
 		return door.UserHeader(fsm.UserJWTHeader.In(v), false)
 	}
 	return door.UserSettings{}

@@ -28,7 +28,7 @@ const (
 )
 
 // signsIn reports whether the settings in v make users sign in at the door.
-func signsIn(v fsm.View) bool { return fsm.UserSource.In(v) == "sign-in" }
+func signsIn(v fsm.View) bool { return fsm.UserSource.In(v) == fsm.SourceSignIn }
 
 // applyProvider recreates the identity provider's client if its row has changed. Otherwise it keeps the client and its cached
 // metadata.

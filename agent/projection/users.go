@@ -101,19 +101,21 @@ func usesTokens(v fsm.View) bool {
 }
 
 // readsTokens reports whether the application whose view is v accepts JWTs.
-func readsTokens(v fsm.View) bool { return fsm.UserSource.In(v) == "jwt" || takesSignedTokens(v) }
+func readsTokens(v fsm.View) bool {
+	return fsm.UserSource.In(v) == fsm.SourceJWT || takesSignedTokens(v)
+}
 
 // identificationProblem describes the first application that is configured to identify users but cannot, or returns "". keys
 // reports whether JWT keys are configured.
 func identificationProblem(v fsm.View, keys bool) string {
 	for _, own := range appViews(v) {
 		switch source := fsm.UserSource.In(own.View); {
-		case source == "jwt" && !keys:
+		case source == fsm.SourceJWT && !keys:
 			return "user.source" + own.of + " is jwt, but neither user.jwt_keys nor user.jwt_secret is set, so every token is rejected"
 		case wantsSignedTokens(own.View) && (!keys || !takesSignedTokens(own.View)):
 			return "sign_in.jwt" + own.of +
 				" is true, but user.jwt_keys, user.jwt_issuer or user.jwt_audience is not set, so programs cannot authenticate with a JWT"
-		case source == "header" && len(fsm.DoorTrustedNetworks.In(own.View)) == 0:
+		case source == fsm.SourceHeader && len(fsm.DoorTrustedNetworks.In(own.View)) == 0:
 			return "user.source" + own.of +
 				" is header, but door.trusted_networks is empty, so the header is ignored and all users are anonymous"
 		}
@@ -146,7 +148,7 @@ func UserWarnings(v fsm.View) []Warning {
 	}
 	for _, own := range appViews(v) {
 		// Without an audience, tokens for other applications are accepted too (RFC 7519 4.1.3).
-		if fsm.UserSource.In(own.View) == "jwt" && fsm.UserJWTAudience.In(own.View) == "" {
+		if fsm.UserSource.In(own.View) == fsm.SourceJWT && fsm.UserJWTAudience.In(own.View) == "" {
 			out = append(out, Warning{
 				noticeAudience, "users' tokens are accepted even if they were issued for a different application",
 				"set user.jwt_audience" + own.of + " to the aud claim of your tokens",
@@ -293,7 +295,7 @@ const (
 )
 
 // usesForwardAuth reports whether the settings in v enable forward auth.
-func usesForwardAuth(v fsm.View) bool { return fsm.UserSource.In(v) == "forward-auth" }
+func usesForwardAuth(v fsm.View) bool { return fsm.UserSource.In(v) == fsm.SourceForwardAuth }
 
 // forwardAuthSettings returns the door settings for the forward-auth service configured in v.
 func (p *Projection) forwardAuthSettings(v fsm.View) door.UserSettings {

@@ -52,7 +52,7 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	// Unchanged settings are left out, because writing sign_in.provider signs everyone out.
 	cmd := &fsm.ImportSettings{Pairs: slices.DeleteFunc([]fsm.Pair{
 		{Key: string(fsm.SignInProvider), Value: out.Name}, {Key: string(fsm.SignInURL), Value: out.URL},
-		{Key: string(fsm.UserSource), Value: "sign-in"},
+		{Key: string(fsm.UserSource), Value: fsm.SourceSignIn},
 	}, func(p fsm.Pair) bool { return fsm.TextKey(p.Key).In(v) == p.Value })}
 	draft := v.Draft() // Unlike a preview, a draft has the provider's secret, which the test needs.
 	for _, p := range cmd.Pairs {
@@ -89,7 +89,7 @@ func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 		return refuseUse("there is no local user who could sign in", "add the first one with usher user add NAME")
 	}
 	for _, a := range v.Applications() {
-		if !doorTLS && v.HTTPSPending(a) && fsm.UserSource.In(v.For(a)) == "sign-in" {
+		if !doorTLS && v.HTTPSPending(a) && fsm.UserSource.In(v.For(a)) == fsm.SourceSignIn {
 			return refuseUse("application "+a.Name+" is still waiting for its certificate", "see usher cluster certificate list")
 		}
 		if !doorTLS && projection.SignInLacksHTTPS(v, a) || len(projection.UnreachedHosts(v, a)) > 0 {
@@ -137,7 +137,7 @@ func signInWarnings(v fsm.View) (out []string) {
 	for _, a := range all {
 		name := ApplicationName(a)
 		switch source, nobody := fsm.UserSource.In(v.For(a)), grant.NobodyGranted(v, a); {
-		case source != "sign-in":
+		case source != fsm.SourceSignIn:
 			out = append(out, fmt.Sprintf("users do not sign in to application %s, because its own user.source is %s", name, source))
 		case v.Access(a) == "open":
 			out = append(out, fmt.Sprintf("application %s still admits anonymous users, because its sign_in.access is open", name))

@@ -27,10 +27,10 @@ func grantWarnings(v fsm.View, g *fsm.Grant) []string {
 	}
 	toGroups := slices.ContainsFunc(g.To, func(to string) bool { return strings.HasPrefix(to, fsm.ToGroup) })
 	switch source := fsm.UserSource.In(v.For(a)); {
-	case source == "none" && !slices.Equal(g.To, []string{fsm.ToAnyone}):
+	case source == fsm.SourceNone && !slices.Equal(g.To, []string{fsm.ToAnyone}):
 		out = append(out,
 			fmt.Sprintf("application %s has no sign-in, because its user.source is none: only grants to anyone give access", g.Application))
-	case (source == "header" || source == "jwt") && toGroups:
+	case (source == fsm.SourceHeader || source == fsm.SourceJWT) && toGroups:
 		out = append(out, fmt.Sprintf("users of application %s have no groups, because its user.source is %s", g.Application, source))
 	}
 	// Every address of a deployed app names it.
@@ -79,7 +79,7 @@ func unmatchedPattern(v fsm.View, g *fsm.Grant, withFiles fsm.View) []string {
 // application's view.
 func unmatchedNames(v fsm.View, g *fsm.Grant) (out []string) {
 	provider := v.Provider(fsm.SignInProvider.In(v))
-	onlyLocal := provider != nil && provider.Kind == fsm.ProviderLocal && fsm.UserSource.In(v) == "sign-in" && !fsm.SignInJWT.In(v)
+	onlyLocal := provider != nil && provider.Kind == fsm.ProviderLocal && fsm.UserSource.In(v) == fsm.SourceSignIn && !fsm.SignInJWT.In(v)
 	if !onlyLocal {
 		return nil
 	}
@@ -115,7 +115,7 @@ func otherSpelling(known []string, name string) string {
 
 func publicOnlyAdvice(v fsm.View, a *fsm.Application) string {
 	to := fsm.ToSignedIn
-	if fsm.UserSource.In(v.For(a)) == "none" {
+	if fsm.UserSource.In(v.For(a)) == fsm.SourceNone {
 		to = fsm.ToAnyone
 	}
 	return "to admit them, run usher grant add --application " + ApplicationName(a) + " --to " + to

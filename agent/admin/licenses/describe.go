@@ -316,7 +316,7 @@ func nodesOverLimitText(s overview.State, limit int) string {
 // unusableSeatsText returns a warning if all seats of a license require identified users but the doors do not identify users.
 // Otherwise it returns "".
 func unusableSeatsText(v fsm.View, o fsm.Owned) string {
-	if o.Named+o.Document == 0 || o.Session+o.Usage+o.Tokens > 0 || fsm.UserSource.In(v) != "none" {
+	if o.Named+o.Document == 0 || o.Session+o.Usage+o.Tokens > 0 || fsm.UserSource.In(v) != fsm.SourceNone {
 		return ""
 	}
 	return "the license only has seats for identified users, but the doors do not identify users: no new session can be opened until " +

@@ -286,7 +286,7 @@ func putSeatGroup(c *rest.Call, _ api.Nothing) (api.SeatGroup, error) {
 func seatGroupWarnings(v fsm.View) []string {
 	var out []string
 	signIn := func(v fsm.View) bool {
-		return slices.Contains([]string{"sign-in", "forward-auth"}, fsm.UserSource.In(v))
+		return slices.Contains([]string{fsm.SourceSignIn, fsm.SourceForwardAuth}, fsm.UserSource.In(v))
 	}
 	if !signIn(v) && !slices.ContainsFunc(v.Applications(), func(a *fsm.Application) bool { return signIn(v.For(a)) }) {
 		out = append(out, "the groups of users are unknown, because user.source is not sign-in or forward-auth")

@@ -77,7 +77,7 @@ func explainAccess(r *api.Route, v fsm.View, path string, groups []string) error
 // groupsOf returns the groups with which to check a user: the given ones, or else those of the local user. v must be the application's
 // view.
 func groupsOf(v fsm.View, user string, given []string) (groups, warnings []string) {
-	if user == "" || fsm.UserSource.In(v) != "sign-in" {
+	if user == "" || fsm.UserSource.In(v) != fsm.SourceSignIn {
 		return given, nil
 	}
 	local := grant.LocalUser(v, account.LocalPrefix+user)

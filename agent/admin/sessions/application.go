@@ -86,9 +86,9 @@ func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api
 // admitted returns the value of sign_in.access that describes whom an application admits, given its source of users.
 func admitted(v fsm.View, a *fsm.Application) string {
 	switch source := fsm.UserSource.In(v.For(a)); {
-	case v.Access(a) == fsm.AccessGranted, source == "sign-in":
+	case v.Access(a) == fsm.AccessGranted, source == fsm.SourceSignIn:
 		return v.Access(a)
-	case source == "forward-auth":
+	case source == fsm.SourceForwardAuth:
 		return fsm.ToSignedIn
 	}
 	return "open"

@@ -114,7 +114,7 @@ func signOutThreats(before, after fsm.View, a *fsm.Application) []threat {
 		return after.SignInEnded(provider, user, now) && !before.SignInEnded(provider, user, now)
 	}
 	endsAny := ends("") || slices.ContainsFunc(after.SignOuts(), func(s *fsm.SignOuts) bool { return s.Before > now })
-	if !endsAny || fsm.UserSource.In(before.For(a)) != "sign-in" {
+	if !endsAny || fsm.UserSource.In(before.For(a)) != fsm.SourceSignIn {
 		return nil
 	}
 	return []threat{{func(s api.Session) bool { return s.User != "" && ends(s.User) }, true}}

@@ -109,7 +109,7 @@ func HTTPSWarnings(tlsPort int) func(overview.State) []api.Warning {
 					"sign_in.url is the console's host", "choose another host with usher provider use NAME --url https://HOST")
 			}
 			if tlsPort == 0 && v.HTTPSPending(a) {
-				warn(api.WarnHTTPSPending, fsm.UserSource.In(v.For(a)) == "sign-in",
+				warn(api.WarnHTTPSPending, fsm.UserSource.In(v.For(a)) == fsm.SourceSignIn,
 					"application "+a.Name+" stays on plain HTTP until its hosts have certificates",
 					"usher cluster certificate list shows the orders; to give up, "+turnOn+"=false")
 			}

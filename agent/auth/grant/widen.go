@@ -42,7 +42,8 @@ func (p policy) granted() bool { return p.Access(p.app) == fsm.AccessGranted }
 // needsUser reports whether requests without a known user are refused.
 func (p policy) needsUser() bool {
 	source := fsm.UserSource.In(p.View)
-	return source == "forward-auth" || source == "sign-in" && p.Access(p.app) != "open" || source != "none" && p.granted()
+	mustSignIn := source == fsm.SourceSignIn && p.Access(p.app) != "open"
+	return source == fsm.SourceForwardAuth || mustSignIn || source != fsm.SourceNone && p.granted()
 }
 
 // limit is a setting that can keep requests out.
@@ -68,7 +69,9 @@ func applicationLimits() []limit {
 			return slices.Contains(names, fsm.UserSource.In(p.View)) && (p.needsUser() || len(p.rules()) > 0)
 		}
 	}
-	tokens := func(p policy) bool { return source("jwt")(p) || source("sign-in")(p) && fsm.SignInJWT.In(p.View) }
+	tokens := func(p policy) bool {
+		return source(fsm.SourceJWT)(p) || source(fsm.SourceSignIn)(p) && fsm.SignInJWT.In(p.View)
+	}
 	asserts := func(p policy) bool { return fsm.EngineIdentity.In(p.View) != "none" }
 	differs := func(before, after []string) bool { return !slices.Equal(before, after) }
 	replaced := func(before, after []string) bool { return len(before) > 0 && gains(before, after) }
@@ -85,18 +88,18 @@ func applicationLimits() []limit {
 		// door.allow_networks may allow.
 		{"door.trusted_networks", differs, func(p policy) bool { return fsm.TextKey(fsm.DoorAllowNetworks).In(p.View) != "" }},
 		{"door.trusted_networks", gains, func(p policy) bool {
-			return fsm.TextKey(fsm.DoorAllowNetworks).In(p.View) == "" && source("header")(p)
+			return fsm.TextKey(fsm.DoorAllowNetworks).In(p.View) == "" && source(fsm.SourceHeader)(p)
 		}},
-		{"user.header", differs, source("header")},
+		{"user.header", differs, source(fsm.SourceHeader)},
 		{"user.ignore_case", becomes("true"), policy.granted},
 		{"document.ignore_case", differs, policy.granted},
 		{"user.jwt_issuer", differs, tokens}, {"user.jwt_audience", differs, tokens},
 		{"user.jwt_claim", differs, tokens}, {"user.jwt_keys", replaced, tokens},
-		{"sign_in.jwt", becomes("true"), source("sign-in")}, {settingProvider, replaced, source("sign-in")},
-		{"user.forward_url", replaced, source("forward-auth")}, {"user.forward_hosts", replaced, source("forward-auth")},
+		{"sign_in.jwt", becomes("true"), source(fsm.SourceSignIn)}, {settingProvider, replaced, source(fsm.SourceSignIn)},
+		{"user.forward_url", replaced, source(fsm.SourceForwardAuth)}, {"user.forward_hosts", replaced, source(fsm.SourceForwardAuth)},
 		// If the door stops writing an identity header itself, users can forge that header, so these changes widen access.
 		{"engine.identity", differs, asserts}, {"engine.identity_headers", loses, asserts},
-		{"user.forward_headers", loses, source("forward-auth")},
+		{"user.forward_headers", loses, source(fsm.SourceForwardAuth)},
 	}
 }
 
@@ -209,11 +212,11 @@ func (p policy) widenedBy(next policy) []api.Widening {
 	case !p.needsUser(): // Anonymous users are admitted already, so the cases below cannot admit more.
 		// A different source of user names may admit more users. The exception is a change to no source while grants are required,
 		// because everyone is then anonymous. That exception does not apply to forward-auth, whose service may also refuse requests.
-	case source != nextSource && (nextSource != "none" || !p.granted() || source == "forward-auth"):
+	case source != nextSource && (nextSource != fsm.SourceNone || !p.granted() || source == fsm.SourceForwardAuth):
 		out = append(out, changed(settingSource, source, nextSource, "can admit users who are refused now"))
 	case !p.granted() && !next.needsUser():
 		out = append(out, changed(settingAccess, p.Access(p.app), next.Access(next.app), "admits users who are not signed in"))
-	case source == "forward-auth" && p.name != next.name:
+	case source == fsm.SourceForwardAuth && p.name != next.name:
 		out = append(out, api.Widening{Text: "the forward-auth service applies the rules of another host"})
 	}
 	switch {
@@ -239,7 +242,7 @@ func (p policy) widenedBy(next policy) []api.Widening {
 // bypassed reports whether users can avoid the proxy that identifies them by coming through an edge, and are still admitted.
 func (p policy) bypassed() bool {
 	source := fsm.UserSource.In(p.View)
-	return (source == "header" || source == "jwt") && p.Published(p.app) && !p.needsUser()
+	return (source == fsm.SourceHeader || source == fsm.SourceJWT) && p.Published(p.app) && !p.needsUser()
 }
 
 // bypassedBy returns a widening if users can bypass the identifying proxy under the next policy, but not under p. The widening names

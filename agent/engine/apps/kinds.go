@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"golang.org/x/net/http/httpguts"
@@ -28,6 +29,7 @@ type kind struct {
 	// mains are patterns for the main file of an app that names this kind. Unlike File, they identify nothing, so that an upgrade does
 	// not publish a folder that was no app before.
 	mains []string
+	shiny bool // the pages speak Shiny's protocol
 }
 
 var (
@@ -59,9 +61,9 @@ func standardKinds() map[string]kind {
 		return kind{mains: mains, StopSignal: interrupt, Command: command}
 	}
 	return map[string]kind{
-		"shiny-r": {File: []string{"app.R", "server.R"}, StopSignal: interrupt, Command: shinyInR},
+		"shiny-r": {File: []string{"app.R", "server.R"}, StopSignal: interrupt, Command: shinyInR, shiny: true},
 		"shiny-python": {Imports: "shiny", StopSignal: interrupt, Command: words{python, "-c", launchGuard + launchUvicorn + launchShiny, "run",
-			"--host=127.0.0.1", "--port={port}", "--log-level=warning", "--no-dev-mode", "{file}"}},
+			"--host=127.0.0.1", "--port={port}", "--log-level=warning", "--no-dev-mode", "{file}"}, shiny: true},
 		"streamlit": {File: []string{"streamlit_app.py"}, Imports: "streamlit",
 			Command: words{python, "-c", launchGuard + launchWork + launchStreamlit, "run", "{file}",
 				"--server.address=127.0.0.1", "--server.port={port}", "--server.baseUrlPath=", "--server.headless=true",
@@ -73,12 +75,17 @@ func standardKinds() map[string]kind {
 		"gradio":    inPython("gradio", "app.py", "main.py"),
 		"panel":     inPython("panel", "app.py", "main.py"),
 		"voila":     inPython("voila", "index.ipynb", "*.ipynb"),
-		"rmarkdown": {mains: []string{"index.rmd", "*.rmd"}, StopSignal: interrupt, Command: shinyInR},
+		"rmarkdown": {mains: []string{"index.rmd", "*.rmd"}, StopSignal: interrupt, Command: shinyInR, shiny: true},
 		"plumber": {mains: []string{"entrypoint.r", "plumber.r"}, StopSignal: interrupt,
 			Command: words{"Rscript", "-e", "eval(parse('../launch_plumber.R'))", "{file}", "{port}"}},
 		"static": {mains: []string{"index.html"}},
 	}
 }
+
+var builtinKinds = sync.OnceValue(standardKinds)
+
+// isShiny reports whether apps of the named kind speak Shiny's protocol, even if the node's file starts them differently.
+func isShiny(name string) bool { return builtinKinds()[name].shiny }
 
 // over returns k with its omitted fields taken from base.
 func (k kind) over(base kind) kind {

@@ -2,7 +2,6 @@ package apps
 
 import (
 	"net/http"
-	"slices"
 
 	"github.com/coder/websocket"
 
@@ -11,7 +10,7 @@ import (
 
 // resumes reports whether an app's pages can replace a lost connection; see package resume.
 func (s settings) resumes() bool {
-	return slices.Contains([]string{"shiny-r", "shiny-python", "rmarkdown"}, s.Kind) && (s.Resume == nil || *s.Resume)
+	return isShiny(s.Kind) && (s.Resume == nil || *s.Resume)
 }
 
 func (v *visit) getsResumeScript() bool {

@@ -131,10 +131,10 @@ func (s *Server) openSession(ctx context.Context, p *process) error {
 	page, err := c.get(ctx, "/")
 	switch kind := p.version.Kind; {
 	case err != nil:
-	case kind == "shiny-r", kind == "shiny-python":
-		err = c.converse(ctx, "/websocket/", websocket.MessageText, shinyInit, shinyResult(""))
 	case kind == "rmarkdown":
 		err = c.converse(ctx, "/websocket/", websocket.MessageText, shinyInit, shinyResult(shinyDocument(page)))
+	case isShiny(kind):
+		err = c.converse(ctx, "/websocket/", websocket.MessageText, shinyInit, shinyResult(""))
 	case kind == "streamlit":
 		err = c.converse(ctx, "/_stcore/stream", websocket.MessageBinary, streamlitRun, streamlitResult())
 	case kind == "dash":

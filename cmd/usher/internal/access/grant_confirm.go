@@ -112,7 +112,7 @@ func firstGrantEffect(c *command.Call, spec api.GrantSpec) (string, error) {
 	reached.Reach = cmp.Or(spec.Reach, fsm.ReachPath)
 	isPublic := slices.Contains(spec.To, fsm.ToAnyone)
 	switch {
-	case source.Value == "none" && !isPublic:
+	case source.Value == fsm.SourceNone && !isPublic:
 		return "which has no sign-in (user.source is none), so it locks everyone out until you run usher provider use", nil
 	case spec.Path != "" && isPublic && !grant.OpensOtherPaths(reached):
 		return "so it refuses every user at all addresses except " + spec.Path + ", until you add a grant for the users", nil

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // With --sign-in, the demo process also stands in for a company's load balancer and identity provider:
@@ -67,7 +68,7 @@ func (d *demo) openSignIn(ctx context.Context, c *api.Client) error {
 	for _, s := range [][2]string{
 		{"sign_in.url", d.usersURL()}, {"sign_in.provider", demoProvider},
 		{"engine.identity_headers", "X-Forwarded-User"}, {"engine.identity", "headers"}, // the built-in engine displays the user's name
-		{"user.source", "sign-in"}, // set last, so that a door has the other settings before it requires sign-in
+		{"user.source", fsm.SourceSignIn}, // set last, so that a door has the other settings before it requires sign-in
 	} {
 		if _, err := c.SetSetting(ctx, s[0], s[1]); err != nil {
 			return fmt.Errorf("set %s: %w", s[0], err)

@@ -298,7 +298,8 @@ func printPublished(o *output.Printer, out changeResult) {
 func changeFiles(c *command.Call, library string, changes []api.FileChange) (api.Published, error) {
 	m := newMeter(c.Program, "copying to other nodes:", len(changes), 0)
 	done, err := c.API.ChangeFiles(c.Ctx, library, changes, m.set)
-	if command.IsCode(err, api.CodeInvalid) && strings.Contains(err.Error(), "keep_directory") { // An older agent rejects the field.
+	keeps := slices.ContainsFunc(changes, func(x api.FileChange) bool { return x.KeepDirectory })
+	if keeps && command.IsCode(err, api.CodeInvalid) && mayLackTrees(c) { // An older agent rejects the field.
 		for i := range changes {
 			changes[i].KeepDirectory = false
 		}

@@ -22,6 +22,12 @@ func supportsTrees(c *command.Call) bool {
 	return err != nil || cluster.FeatureLevel >= fsm.LevelTrees
 }
 
+// mayLackTrees is the opposite of supportsTrees, except that both are true for a token that may not read the level.
+func mayLackTrees(c *command.Call) bool {
+	cluster, err := command.Invoke(c, c.API.Cluster)
+	return err != nil || cluster.FeatureLevel < fsm.LevelTrees
+}
+
 // pathOf returns the library's path for one below the source. It escapes the names that usher file get has restored: those that the
 // destination has in escaped form, and invalid ones among an app's data.
 func (w *walker) pathOf(rel string) string {

@@ -114,7 +114,7 @@ func confirmEndOfHTTPS(c *command.Call, before, after map[string]string) error {
 		return nil
 	}
 	all, err := command.InvokeWith(c, c.API.ExportSettings, false)
-	if err != nil || cmp.Or(after[string(fsm.UserSource)], all.Settings[string(fsm.UserSource)]) != "sign-in" {
+	if err != nil || cmp.Or(after[string(fsm.UserSource)], all.Settings[string(fsm.UserSource)]) != fsm.SourceSignIn {
 		return err
 	}
 	return c.Confirm("signing in requires HTTPS, so this locks the application's users out unless something else serves it. Continue")

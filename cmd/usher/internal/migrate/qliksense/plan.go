@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // DefaultName is the application that the default virtual proxy becomes.
@@ -187,7 +188,7 @@ func (p *planner) users(v record, of, name string, out map[string]string) {
 	case 1:
 		out["sign_in.access"] = "open"
 	case 2:
-		out["user.source"] = "none"
+		out["user.source"] = fsm.SourceNone
 		return
 	}
 	method := v.choice("authenticationmethod", "Ticket", "HeaderStaticUserDirectory", "HeaderDynamicUserDirectory", "SAML", "JWT", "OIDC")
@@ -202,7 +203,7 @@ func (p *planner) users(v record, of, name string, out map[string]string) {
 				" --setting user.source=header --setting user.header=NAME")
 			return
 		}
-		out["user.source"], out["user.header"] = "header", header
+		out["user.source"], out["user.header"] = fsm.SourceHeader, header
 		p.addManualStep(of, "header "+clip(header),
 			"the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
 	case 3:

@@ -3,6 +3,8 @@ package qlikview
 import (
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Settings that control how doors identify users.
@@ -89,7 +91,7 @@ func (p *Plan) users(a Authentication, now State) {
 		if header.Line == 0 {
 			header = Value{defaultHeader, a.Type.Line}
 		}
-		if now.UserSource != "none" && now.UserSource != "header" {
+		if now.UserSource != fsm.SourceNone && now.UserSource != fsm.SourceHeader {
 			addManualStep(a.Type, "header "+header.Text,
 				"no action needed: doors already identify users with "+UserSourceKey+" "+now.UserSource)
 			break
@@ -97,8 +99,8 @@ func (p *Plan) users(a Authentication, now State) {
 		if !strings.EqualFold(now.UserHeader, header.Text) {
 			p.Changes = append(p.Changes, Change{header.Line, ChangeSetting, UserHeaderKey, now.UserHeader, header.Text})
 		}
-		if now.UserSource == "none" { // set after the header name, so that doors never trust the wrong header
-			p.Changes = append(p.Changes, Change{max(a.Type.Line, header.Line), ChangeSetting, UserSourceKey, now.UserSource, "header"})
+		if now.UserSource == fsm.SourceNone { // set after the header name, so that doors never trust the wrong header
+			p.Changes = append(p.Changes, Change{max(a.Type.Line, header.Line), ChangeSetting, UserSourceKey, now.UserSource, fsm.SourceHeader})
 		}
 		addManualStep(header, "header "+header.Text,
 			"the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")

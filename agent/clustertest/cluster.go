@@ -137,7 +137,8 @@ func (c *Cluster) build(n int) *Cluster {
 	}
 	for len(c.nodes) < n {
 		next := c.Add()
-		if c.startJoined(next); len(c.nodes) <= oneByOne {
+		c.startJoined(next)
+		if len(c.nodes) <= oneByOne {
 			next.WaitReady()
 		}
 	}

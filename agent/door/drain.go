@@ -25,7 +25,8 @@ type draining struct {
 }
 
 func (d *draining) countSocket(resumable bool, change int64) {
-	if d.sockets.Add(change); resumable {
+	d.sockets.Add(change)
+	if resumable {
 		d.resumable.Add(change)
 	}
 }

@@ -73,7 +73,8 @@ func (c *clientConn) Direct() net.Conn { return c.Conn }
 func (c *clientConn) Detach() io.Closer {
 	c.Conn = nil
 	// If Close must do more than release the connection's slot in the limits, or there is no slot, return the clientConn itself.
-	if c.mu.Lock(); len(c.pins) > 0 || c.closed || c.releaseSlot == nil {
+	c.mu.Lock()
+	if len(c.pins) > 0 || c.closed || c.releaseSlot == nil {
 		c.mu.Unlock()
 		return c
 	}

@@ -101,7 +101,8 @@ func (l *link) serve(ctx context.Context) {
 		if _, err := in.Peek(1); err != nil {
 			return
 		}
-		if l.setBusy(true); l.relay(ctx, in) != nil {
+		l.setBusy(true)
+		if l.relay(ctx, in) != nil {
 			return
 		}
 	}
@@ -246,7 +247,8 @@ func (l *link) roundTrip(ctx context.Context, r *http.Request, body *replay) (*h
 		_, _ = attempt.Body.Close(), l.cc.Close()
 		dialing, cancel := context.WithTimeout(ctx, dialTimeout)
 		ok := body.complete() && l.dial(dialing) == nil
-		if cancel(); !ok {
+		cancel()
+		if !ok {
 			return nil, err
 		}
 	}

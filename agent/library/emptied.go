@@ -35,7 +35,8 @@ func EntriesToKeep(v fsm.View, l *fsm.Library, changes []fsm.FileChange, named [
 		case changed[fsm.FoldPath(entry)], changed[fsm.FoldPath(dir)]: // The directory itself is removed or replaced.
 		case Ignores(l.Ignore, entry), HasOneWriter(v, l.ID(), entry):
 		default:
-			if filled.add(fsm.FoldPath(entry)); !hasOtherFiles(v, l.ID(), dir, changed) {
+			filled.add(fsm.FoldPath(entry))
+			if !hasOtherFiles(v, l.ID(), dir, changed) {
 				entries = append(entries, dirEntry(dir, now))
 			}
 		}

@@ -33,7 +33,8 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, row *fsm.Library
 		return err
 	}
 	unclean := r.cleanUpRuns(ctx, f)
-	if r.installDue(ctx, f); ctx.Err() != nil {
+	r.installDue(ctx, f)
+	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	r.markUpdating(f, false)

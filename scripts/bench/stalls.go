@@ -211,7 +211,8 @@ func openSession(ctx context.Context, door string) (visit func() error, err erro
 		if err != nil {
 			return err
 		}
-		if resp.Body.Close(); resp.StatusCode != http.StatusOK {
+		resp.Body.Close()
+		if resp.StatusCode != http.StatusOK {
 			return &cluster.StatusError{Status: resp.StatusCode}
 		}
 		return nil

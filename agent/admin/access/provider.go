@@ -342,7 +342,8 @@ func lastSignIns(c *rest.Call, p api.Provider) (attempts []nodeAttempt, silent [
 // addLastSignIns adds the provider's last responses to a test. The newest one decides the result. An older failure at another node
 // is only a warning, because the operator may have fixed its cause since.
 func addLastSignIns(out *api.ProviderTest, provider string, attempts []nodeAttempt, silent []string) {
-	if slices.Sort(silent); len(silent) > 0 {
+	slices.Sort(silent)
+	if len(silent) > 0 {
 		out.HostProblems = append(out.HostProblems,
 			"sign-ins at these nodes are not included, because they do not respond: "+strings.Join(silent, ", "))
 	}

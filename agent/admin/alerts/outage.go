@@ -161,7 +161,8 @@ func newOutage(s overview.State, since fsm.Stamp) fsm.Alert {
 			missing = append(missing, rest.RefOf(s.View, id).Name)
 		}
 	}
-	if slices.Sort(missing); len(missing) > 0 {
+	slices.Sort(missing)
+	if len(missing) > 0 {
 		text += ", and cannot reach " + strings.Join(missing, ", ")
 	}
 	a := alertOf(overview.ClusterWarning(api.WarnNoQuorum, "see docs/operate/runbook.md#there-is-no-central-node", "%s", text)[0])

@@ -50,7 +50,8 @@ func (h *Service) attempt(ctx context.Context, v fsm.View, r *fsm.Receiver, l *l
 			err = nil
 		}
 	}
-	if l.schedule(time.Now(), len(changes), err); err == nil {
+	l.schedule(time.Now(), len(changes), err)
+	if err == nil {
 		h.Log.Info().Str("receiver", r.Name).Int("alerts", len(changes)).Msg("receiver notified")
 		return ""
 	}

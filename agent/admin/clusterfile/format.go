@@ -145,7 +145,8 @@ func nodeOf(value any) *yaml.Node {
 			n.Content = append(n.Content, nodeOf(item))
 		}
 	case string:
-		if n.SetString(v); v == "<<" || strings.ContainsAny(v, "\n\r\u0085\u2028\u2029") && !blockText.MatchString(v) {
+		n.SetString(v)
+		if v == "<<" || strings.ContainsAny(v, "\n\r\u0085\u2028\u2029") && !blockText.MatchString(v) {
 			n.Style = yaml.DoubleQuotedStyle
 		}
 	default:

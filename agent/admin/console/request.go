@@ -104,7 +104,8 @@ func (v *request) Query(name string) string { return v.r.URL.Query().Get(name) }
 func (v *request) With(name, value string) string {
 	q := v.r.URL.Query()
 	q.Del("done")
-	if q.Set(name, value); value == "" {
+	q.Set(name, value)
+	if value == "" {
 		q.Del(name)
 	}
 	if len(q) == 0 {
@@ -261,7 +262,8 @@ func (c *apiTransport) serve(r *http.Request) *responseRecorder {
 		}
 	} else {
 		in.Header.Set("Content-Type", "application/json")
-		if in.Header.Set(api.HeaderWiden, api.WidenNever); c.widen {
+		in.Header.Set(api.HeaderWiden, api.WidenNever)
+		if c.widen {
 			in.Header.Set(api.HeaderWiden, api.WidenAllow)
 		}
 		if c.key != "" {

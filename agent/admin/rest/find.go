@@ -147,7 +147,8 @@ func Match[R any](q FindRequest, rows []R, f Finder[R]) ([]Keyed[R], api.Totals)
 		}
 		totals.All++
 		wanted = q.State == ""
-		if f.States(r, count); !wanted {
+		f.States(r, count)
+		if !wanted {
 			continue
 		}
 		totals.Rows++

@@ -31,7 +31,8 @@ func addRuns(v fsm.View, t *api.Task, n int) {
 		}
 	}
 	slices.Reverse(t.Runs)
-	if slices.Sort(took); len(took) > 0 {
+	slices.Sort(took)
+	if len(took) > 0 {
 		t.Usual = api.Duration(took[len(took)/2])
 	}
 }

@@ -137,7 +137,8 @@ func (d *Directory) withSession(ctx context.Context, trace func(string, ...any),
 	ctx, cancel := context.WithTimeout(ctx, totalTime)
 	defer cancel()
 	u, err := d.tryServers(ctx, trace, f)
-	if d.failing.Store(isUnreachable(err)); !isUnreachable(err) {
+	d.failing.Store(isUnreachable(err))
+	if !isUnreachable(err) {
 		d.down.Store(false)
 	}
 	return u, err
@@ -184,7 +185,8 @@ func (d *Directory) tryServers(ctx context.Context, trace func(string, ...any),
 		if err == nil {
 			var u *account.User
 			u, err = f(s)
-			if s.close(); !isUnreachable(err) {
+			s.close()
+			if !isUnreachable(err) {
 				return u, err
 			}
 		}

@@ -123,7 +123,8 @@ func (p *Provider) complete(ctx context.Context, a *metadata, token *oauth2.Toke
 		return fault(Unbelieved, "the provider's userinfo endpoint describes another user",
 			"its claim sub differs from that of the ID token")
 	}
-	if c.add(more); lacksGroups && c.get(p.cfg.GroupsClaim) != nil {
+	c.add(more)
+	if lacksGroups && c.get(p.cfg.GroupsClaim) != nil {
 		p.userInfoHasGroups.Store(true)
 	}
 	return nil

@@ -92,7 +92,8 @@ func Run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o Options) error {
 			awaitGone(g, o.Overdue(err))
 		}
 	}
-	if g.kill(); !awaitGone(g, killWait) && err != nil {
+	g.kill()
+	if !awaitGone(g, killWait) && err != nil {
 		err = fmt.Errorf("%w; some of its processes could not be killed", err)
 	}
 	return err

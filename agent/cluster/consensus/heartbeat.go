@@ -65,7 +65,8 @@ func (s *Store) awaitHeartbeat(id raft.ServerID) bool {
 	h, t := s.heartbeats, s.term.now()
 	// A follower at the slow pace gets no heartbeat until the slow interval has passed, or until it returns to the fast pace.
 	if f := s.pace.follower(id); f != nil && t.ctx != nil {
-		if pause(f.ctx, slowInterval()-time.Since(h.lastResponse(id))); t.ctx.Err() != nil || s.life.Err() != nil {
+		pause(f.ctx, slowInterval()-time.Since(h.lastResponse(id)))
+		if t.ctx.Err() != nil || s.life.Err() != nil {
 			return false
 		}
 	}

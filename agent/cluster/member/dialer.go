@@ -53,7 +53,8 @@ func (d *Dialer) updateFailures(id peer.ID, update func(*dialFailures)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f := d.failures[id]
-	if update(&f); f == (dialFailures{}) {
+	update(&f)
+	if f == (dialFailures{}) {
 		delete(d.failures, id)
 		return
 	}

@@ -155,7 +155,8 @@ func (r *Restarter) prepareExit(ctx context.Context, planned *fsm.Restart) bool 
 		r.Log.Warn().Err(err).Msg("cannot record how many pages the restart disconnects")
 	}
 	exit := (*engine.Engine).Exit
-	if r.keepsApps.Store(planned.KeepApps); planned.KeepApps {
+	r.keepsApps.Store(planned.KeepApps)
+	if planned.KeepApps {
 		exit = (*engine.Engine).Retire
 	}
 	for _, e := range slices.DeleteFunc(r.Engines(), func(e *engine.Engine) bool { return !e.RunsApps() }) {

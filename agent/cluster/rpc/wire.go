@@ -144,7 +144,8 @@ func readRecords(b []byte, read func(*wireReader)) error {
 		if in.bad || n == fsm.MaxEntryItems {
 			return errWire
 		}
-		if read(&record); record.bad {
+		read(&record)
+		if record.bad {
 			return errWire
 		}
 	}

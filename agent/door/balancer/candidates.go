@@ -73,7 +73,8 @@ func (lb *Balancer) candidatesFor(w Request) (candidateSet, *page.Problem) {
 	if f.empty() {
 		return f, problemNoPlace(f.closed)
 	}
-	if f.narrow(lb.cfg.Rules, w.Filter); f.empty() {
+	f.narrow(lb.cfg.Rules, w.Filter)
+	if f.empty() {
 		return f, page.NoEngineAllowed(f.rule)
 	}
 	if !w.hashed() {

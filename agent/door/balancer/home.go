@@ -50,7 +50,8 @@ func (lb *Balancer) engineAtHome(w Request, home *placement.Home) (peer.EngineID
 	if f.empty() {
 		return "", page.HomeUnavailable
 	}
-	if f.narrow(lb.cfg.Rules, w.Filter); f.empty() {
+	f.narrow(lb.cfg.Rules, w.Filter)
+	if f.empty() {
 		return "", page.NoEngineAllowed(f.rule)
 	}
 	// Prefer an open engine that has loaded the document, then any open engine, and then the others.

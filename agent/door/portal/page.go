@@ -84,7 +84,8 @@ func (p *page) with(name, value string) string {
 			q.Set(keep, has)
 		}
 	}
-	if q.Set(name, value); value == "" {
+	q.Set(name, value)
+	if value == "" {
 		q.Del(name)
 	}
 	if len(q) == 0 {

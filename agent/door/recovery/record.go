@@ -93,7 +93,8 @@ func (s *store) putFrom(holder string, r *Record, now time.Time) {
 	if !r.newer(old) && until.Before(s.byID[r.Session].Value.(stored).until) {
 		until = s.byID[r.Session].Value.(stored).until
 	}
-	if s.take(r.Session); s.byID == nil {
+	s.take(r.Session)
+	if s.byID == nil {
 		s.byID = map[session.ID]*list.Element{}
 	}
 	s.byID[r.Session] = s.order.PushBack(stored{r, until, holder})

@@ -18,7 +18,8 @@ func (o *Owner) Documents() []string {
 	defer o.closing.mu.Unlock()
 	for r := range o.closing.by {
 		s := o.table.shard(r.ID)
-		if s.mu.Lock(); r.inFlight > 0 {
+		s.mu.Lock()
+		if r.inFlight > 0 {
 			add(r)
 		}
 		s.mu.Unlock()

@@ -252,7 +252,8 @@ func (l *closingSessions) unfinished(e *LocalEngine, t *table) (n int) {
 	defer l.mu.Unlock()
 	for r := range l.by {
 		s := t.shard(r.ID)
-		if s.mu.Lock(); r.Engine == e && r.inFlight > 0 {
+		s.mu.Lock()
+		if r.Engine == e && r.inFlight > 0 {
 			n++
 		}
 		s.mu.Unlock()

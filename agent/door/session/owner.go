@@ -195,7 +195,8 @@ func (l *Lease) Fail(out circuit.Outcome, who circuit.Source, sent bool) {
 // End ends the lease of a finished request.
 func (l *Lease) End() {
 	now := l.o.cfg.Now().UnixNano()
-	if l.o.table.Leave(l.Session, now, l.answered); l.Transient {
+	l.o.table.Leave(l.Session, now, l.answered)
+	if l.Transient {
 		l.o.table.dismiss(l.Session)
 	}
 }

@@ -425,7 +425,8 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (open []cu
 		case r.abandoned(now):
 			t.discard(s, r)
 			t.reportEnd(r, ending.Idle)
-			if t.expireTrace(r, now); l.idle > 0 {
+			t.expireTrace(r, now)
+			if l.idle > 0 {
 				s.remember(r.ID, r.seen+int64(l.idle)) // until then its cookie may still revive it
 			}
 		case tooOld && r.inFlight > 0: // Leave removes it after its last request

@@ -206,7 +206,8 @@ func (x *flow) finishLogin() {
 	defer cancel()
 	u, err := provider.Finish(ctx, x.callback(), answer, l.forProvider(""))
 	// After a failure, delete the login's cookie, because its authorization code may be used up.
-	if x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil); err != nil {
+	x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil)
+	if err != nil {
 		x.setSignInCookie(cookie.Login(slot), "", 0)
 	}
 	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil if st.back is a path on this host, not another host's request

@@ -197,7 +197,8 @@ func (s *Server) getLog(r *http.Request) any {
 		return problem(http.StatusBadRequest, engine.CodeBadRequest, "lines must be a number from 0")
 	}
 	var a *app
-	if s.locked(func() { a = s.document(r.FormValue("document")) }); a == nil {
+	s.locked(func() { a = s.document(r.FormValue("document")) })
+	if a == nil {
 		return unknownApp()
 	}
 	return engine.DocumentLog{Lines: a.log.last(n)}

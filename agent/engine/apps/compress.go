@@ -113,7 +113,8 @@ func (w *assetWriter) WriteHeader(status int) {
 	case status == http.StatusNotModified:
 		gzipped.NotModified(h, w.markedTag, w.on && w.wanted)
 	case ok && w.on:
-		if gzipped.Vary(h); w.wanted && w.reserve(size) {
+		gzipped.Vary(h)
+		if w.wanted && w.reserve(size) {
 			w.body = make([]byte, 0, size)
 			return
 		}

@@ -81,7 +81,8 @@ func (s *Server) appCall(act func(*app) any) apiCall {
 func (s *Server) postUnload(a *app) any {
 	s.pages.EndDetached(a.name)
 	a.unload(time.Now())
-	if s.adjust(a, time.Now()); a.alive > 0 {
+	s.adjust(a, time.Now())
+	if a.alive > 0 {
 		return problem(http.StatusConflict, engine.CodeFailed, "the app's processes have not exited yet")
 	}
 	return nil
@@ -138,7 +139,8 @@ func (c *scanner) repairData() {
 	}
 	for _, a := range c.allApps() {
 		var done bool
-		if c.locked(func() { done, a.repaired = a.repaired, true }); !done {
+		c.locked(func() { done, a.repaired = a.repaired, true })
+		if !done {
 			c.repair(a)
 		}
 	}

@@ -165,7 +165,8 @@ func (s *Server) run(ctx context.Context, p *process) {
 		p.app.alive--
 		p.app.launched = where(p.app.launched, func(q *process) bool { return q != p })
 	})
-	if out.note("stopped: " + p.ended.Error()); errors.Is(p.ended, errUnused) {
+	out.note("stopped: " + p.ended.Error())
+	if errors.Is(p.ended, errUnused) {
 		log.Info().Msg("process stopped")
 	} else {
 		log.Warn().Err(p.ended).Msg("process failed")
@@ -175,7 +176,8 @@ func (s *Server) run(ctx context.Context, p *process) {
 // awaitLaunch returns once the processes that p cannot run beside have exited, or p has been ended.
 func (s *Server) awaitLaunch(ctx context.Context, p *process) error {
 	single, saving := p.version.keepsData() || p.version.MaxProcesses == 1 && isDir(s.dataFolder(p.app)), false
-	if s.locked(func() { p.version.single, saving = single, s.saving && len(p.app.launched) > 0 }); single && saving {
+	s.locked(func() { p.version.single, saving = single, s.saving && len(p.app.launched) > 0 })
+	if single && saving {
 		s.pollAll(ctx) // The sessions are about to lose their process.
 	}
 	if !s.await(ctx, func() bool { return p.app.launch(p, time.Now()) }) {

@@ -115,7 +115,8 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 	}
 	var ownHost string
 	// Before the first scan, the apps are not known yet, so the request waits in acquire.
-	if s.locked(func() { ok, ownHost = ok && (s.apps[v.name] != nil || s.scanned.IsZero()), s.secrets.Hosts[v.name] }); !ok {
+	s.locked(func() { ok, ownHost = ok && (s.apps[v.name] != nil || s.scanned.IsZero()), s.secrets.Hosts[v.name] })
+	if !ok {
 		writePage(w, v, errNoApp)
 		return
 	}
@@ -327,7 +328,8 @@ func (v *visit) rewrite(out *http.Request) {
 	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", headerSession} {
 		out.Header[name] = v.Header[name]
 	}
-	if out.Header.Del(headerPrefix); v.prefix != "" {
+	out.Header.Del(headerPrefix)
+	if v.prefix != "" {
 		out.Header.Set(headerPrefix, v.prefix)
 	}
 	// A file's time goes back in a rollback, so the browser's copy of a file from another version can be both newer and wrong.
@@ -373,7 +375,8 @@ func (s *Server) rewriteLocation(resp *http.Response, v *visit) {
 		first, _, _ := strings.Cut(rest, "/")
 		name, _ := url.PathUnescape(first)
 		var known bool
-		if s.locked(func() { known = below && s.apps[name] != nil }); known || strings.HasPrefix(to.Path, "/usher/") {
+		s.locked(func() { known = below && s.apps[name] != nil })
+		if known || strings.HasPrefix(to.Path, "/usher/") {
 			return
 		}
 	}

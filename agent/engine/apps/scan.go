@@ -141,7 +141,8 @@ func (c *scanner) run() {
 
 func (c *scanner) scan() {
 	entries, err := os.ReadDir(c.o.Dir)
-	if c.warnOnce(err, "cannot read the directory of apps; waiting for it"); err != nil {
+	c.warnOnce(err, "cannot read the directory of apps; waiting for it")
+	if err != nil {
 		return
 	}
 	found := map[string]bool{}
@@ -222,7 +223,8 @@ func (c *scanner) record(a *app, err error) {
 	} else if err != nil {
 		problem = oneLine(err.Error(), maxLine)
 	}
-	if c.update(func() { was, a.problem, a.updating = a.problem, problem, false }); problem != "" && problem != was {
+	c.update(func() { was, a.problem, a.updating = a.problem, problem, false })
+	if problem != "" && problem != was {
 		a.log.add("usher: " + problem)
 		c.o.Log.Warn().Str(logs.Document, a.name).Err(err).Msg("cannot deploy the app")
 	}

@@ -87,7 +87,8 @@ func (s *Server) addSecrets(ctx context.Context, p *process, cmd *exec.Cmd, out 
 	defer cancel()
 	s.await(ctx, func() bool { return s.secrets.Tag != "" || s.secrets.Apps[p.app.name].Withheld == "" })
 	var own engine.AppSecrets
-	if s.locked(func() { own = s.secrets.Apps[p.app.name] }); len(own.Variables) > 0 && !s.isolated() {
+	s.locked(func() { own = s.secrets.Apps[p.app.name] })
+	if len(own.Variables) > 0 && !s.isolated() {
 		own.Withheld = engine.NotIsolated
 	}
 	if own.Withheld != "" {

@@ -216,7 +216,8 @@ func (s *Server) update(f func()) {
 func (s *Server) await(ctx context.Context, done func() bool) (ok bool) {
 	for {
 		var changed <-chan struct{}
-		if s.locked(func() { ok, changed = s.ctx.Err() == nil && done(), s.changed }); ok {
+		s.locked(func() { ok, changed = s.ctx.Err() == nil && done(), s.changed })
+		if ok {
 			return true
 		}
 		select {

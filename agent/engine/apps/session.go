@@ -79,7 +79,8 @@ func (s *Server) awaitSession(ctx context.Context, p *process) error {
 
 // noteSession records the result of a version's check. If the file cannot be changed, only a later engine lacks that result.
 func (s *Server) noteSession(v *version, fails bool) {
-	if s.locked(func() { v.sessionFails = fails }); fails {
+	s.locked(func() { v.sessionFails = fails })
+	if fails {
 		_ = os.WriteFile(v.dir+failedSuffix, nil, 0o600)
 	} else {
 		_ = os.Remove(v.dir + failedSuffix)

@@ -115,7 +115,8 @@ func (s *Server) poll(ctx context.Context, p *process, probeEvery time.Duration)
 		if problem == "" && page.Cursor == "" && p.cursor != "" {
 			problem = fmt.Sprint("it returned no list, with status ", resp.status)
 		}
-		if s.locked(func() { s.notePoll(p, problem) }); problem != "" {
+		s.locked(func() { s.notePoll(p, problem) })
+		if problem != "" {
 			return
 		}
 		if page.Cursor == "" {

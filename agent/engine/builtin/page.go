@@ -134,7 +134,8 @@ func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
 	}
 	params := r.URL.Query()
 	part := params.Get("part")
-	if params.Del("part"); part == "route" {
+	params.Del("part")
+	if part == "route" {
 		if f, ok := s.newPageFrame(w, r, key); ok {
 			s.render(w, "route-part", f.Nonce, f)
 		}

@@ -56,7 +56,8 @@ func (t *sessions) changedSince(cursor string) engine.SessionsPage {
 	until, changed := t.changes.Load(), map[uint64]*session{}
 	t.mu.Lock()
 	for _, s := range t.byID {
-		if s.mu.Lock(); s.doorID != "" && s.changed > since {
+		s.mu.Lock()
+		if s.doorID != "" && s.changed > since {
 			changed[s.changed] = s
 		}
 		s.mu.Unlock()

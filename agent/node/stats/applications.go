@@ -38,7 +38,8 @@ func (a *Applications) Record(name string, took time.Duration, failed bool) {
 	if own == nil {
 		own = a.add(name)
 	}
-	if own.answers.Count(took); failed {
+	own.answers.Count(took)
+	if failed {
 		own.failures.Add(1)
 	}
 }

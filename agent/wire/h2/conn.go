@@ -96,7 +96,8 @@ func (x *Conn) NextRequest() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !x.assigned {
-		if x.finish(); x.gone || x.closed || c.over || c.leaving == left {
+		x.finish()
+		if x.gone || x.closed || c.over || c.leaving == left {
 			return false
 		}
 		x.since = c.s.cfg.Now()

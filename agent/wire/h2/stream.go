@@ -216,7 +216,8 @@ func (c *client) drop(stream uint32) *Conn {
 
 // forget removes a stream from c.streams. The caller holds the lock.
 func (c *client) forget(stream uint32) {
-	if delete(c.streams, stream); len(c.streams) == 0 {
+	delete(c.streams, stream)
+	if len(c.streams) == 0 {
 		c.idle = c.s.cfg.Now()
 	}
 }
@@ -252,7 +253,8 @@ func (x *Conn) assign(stream uint32, h *head, ended bool) {
 	x.in, x.chunked = h.appendRequest(x.in[:0], ended)
 	x.head = len(x.in)
 	x.at, x.received, x.freed, x.opened = 0, 0, 0, 0
-	if x.begins.Set(time.Time{}, x.c.s.cfg.Now); x.c.s.cfg.Delay != nil {
+	x.begins.Set(time.Time{}, x.c.s.cfg.Now)
+	if x.c.s.cfg.Delay != nil {
 		if d := x.c.s.cfg.Delay(x.c.nc); d > 0 {
 			x.begins.Set(x.c.s.cfg.Now().Add(d), x.c.s.cfg.Now)
 		}

@@ -141,7 +141,8 @@ func (c *controlFields) collect(f *Fields) {
 		case 6:
 			f.count(i, "expect", &c.expect, &c.expects)
 		case 7:
-			if f.count(i, "trailer", &c.trailer, &c.trailers); EqualFold(f.Name(i), "upgrade") {
+			f.count(i, "trailer", &c.trailer, &c.trailers)
+			if EqualFold(f.Name(i), "upgrade") {
 				c.websocket = c.websocket || HasToken(f.Value(i), "websocket")
 			}
 		case 10:

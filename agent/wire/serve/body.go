@@ -73,7 +73,8 @@ func (b *body) direct(p []byte) (int, error) {
 		return 0, nil
 	}
 	n, err := b.c.direct.Read(p[:min(int64(len(p)), left)])
-	if r.Advance(int64(n)); r.BodyDone() {
+	r.Advance(int64(n))
+	if r.BodyDone() {
 		b.err = io.EOF
 		b.complete()
 		return n, nil
@@ -101,7 +102,8 @@ func (b *body) ReadPipe(p *rawio.Pipe) (n int, ok bool, err error) {
 	}
 	b.w.sendContinue()
 	n, err = p.ReadFrom(src, r.Remaining())
-	if r.Advance(int64(n)); r.BodyDone() {
+	r.Advance(int64(n))
+	if r.BodyDone() {
 		b.err = io.EOF
 		b.complete()
 		return n, true, nil

@@ -218,7 +218,8 @@ func (c *Conn) next() bool {
 	if !c.enter(begin, 0) {
 		return false
 	}
-	if c.s.Answer(c, q); c.taken {
+	c.s.Answer(c, q)
+	if c.taken {
 		c.reader.Release() // The parsed request had to stay valid until now.
 		return false
 	}

@@ -229,7 +229,8 @@ func (w *writer) Write(p []byte) (int, error) {
 		return len(p), nil
 	}
 	w.finishHead(false)
-	if w.put(p); w.err != nil {
+	w.put(p)
+	if w.err != nil {
 		return 0, w.err
 	}
 	return len(p), nil

@@ -69,7 +69,8 @@ func (p *Pool) CutSilent(o Outage) {
 	p.stopSweepLocked()
 	p.retireTrunk()
 	p.dialQueue.refuse(context.Canceled)
-	if p.endDials(); !p.closed { // later dials need a context that is not canceled
+	p.endDials()
+	if !p.closed { // later dials need a context that is not canceled
 		p.dials, p.endDials = context.WithCancel(context.Background())
 	}
 	busy := p.busyLocked()

@@ -213,7 +213,8 @@ func (p *Pool) takeIdle(repeatable, borrow bool) *conn {
 		p.cfg.Metrics.addIdle(-1)
 		// An older connection is checked here in any case, because the result tells how long the engine keeps idle connections.
 		alive := borrow && c.borrowed.asks && idle < safeIdleTime || c.leaveIdle()
-		if p.learnIdleTimeout(idle, alive); alive && idle < p.maxIdleTime(c, repeatable) {
+		p.learnIdleTimeout(idle, alive)
+		if alive && idle < p.maxIdleTime(c, repeatable) {
 			c.reused = true
 			return c
 		}
@@ -287,7 +288,8 @@ func (p *Pool) release(c *conn) {
 	}
 	c.busy.Store(false)
 	c.idleSince = p.cfg.Now()
-	if c.dropReader(); c.peek == nil {
+	c.dropReader()
+	if c.peek == nil {
 		c.becomeIdle(p.watchers.Go, p.dropIdle)
 	}
 	p.idle = append(p.idle, c)

@@ -37,7 +37,8 @@ func weigh(ctx context.Context, t target) (w weight, err error) {
 		u, began := newUser(t), time.Now()
 		page, assets, err := u.load(ctx)
 		took = append(took, time.Since(began))
-		if u.close(); err != nil {
+		u.close()
+		if err != nil {
 			return w, err
 		}
 		w = weight{kilobytes: float64(len(page.body)) / 1000, pageGzipped: page.gzipped, took: report.Median(took)}

@@ -52,7 +52,8 @@ func (t *task) secure() (err error) {
 
 // work lets the users run for d.
 func (all *tlsLoad) work(d time.Duration) error {
-	if time.Sleep(d); all.over.Load() {
+	time.Sleep(d)
+	if all.over.Load() {
 		return errors.New("a user has failed")
 	}
 	return nil

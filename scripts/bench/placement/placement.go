@@ -190,7 +190,8 @@ func (b *benchmark) runBatch(ctx context.Context, trials []trial) (c conditions,
 			start(s, func() error { return b.open(ctx, s, own, &late) })
 		}
 	}
-	if wg.Wait(); ctx.Err() != nil {
+	wg.Wait()
+	if ctx.Err() != nil {
 		return c, context.Cause(ctx)
 	}
 	w := window{start: time.Now(), from: b.warmUp, to: b.warmUp + b.length}

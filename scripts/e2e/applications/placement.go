@@ -235,7 +235,8 @@ func (p *placement) visit(ctx context.Context, door int) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if resp.Body.Close(); resp.StatusCode != http.StatusOK {
+	resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
 		return "", fmt.Errorf("a new user got %s", resp.Status)
 	}
 	for _, c := range resp.Cookies() {

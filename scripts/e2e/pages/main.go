@@ -41,7 +41,8 @@ func main() {
 		defer close(done)
 		t.run(*profile, flag.Args())
 	}()
-	if <-done; t.failure != nil {
+	<-done
+	if t.failure != nil {
 		fmt.Fprintln(os.Stderr, t.failure)
 		os.Exit(1)
 	}

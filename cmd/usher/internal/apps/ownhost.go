@@ -100,7 +100,8 @@ func setOwnHost(c *command.Call, app api.App, host string) error {
 		return nil
 	}
 	delete(a.Settings, hostsKey)
-	if maps.Copy(settings, a.Settings); len(entries) == 0 {
+	maps.Copy(settings, a.Settings)
+	if len(entries) == 0 {
 		delete(settings, hostsKey)
 	}
 	a.Settings = settings

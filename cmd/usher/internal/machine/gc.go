@@ -77,7 +77,8 @@ func (p *gcTuner) checkIdle(now heapSample) {
 	if p.stopped {
 		return
 	}
-	if p.adjust(now); p.rate < idleRate {
+	p.adjust(now)
+	if p.rate < idleRate {
 		p.check.Stop()
 		p.set(idlePercent)
 		p.percent = idlePercent

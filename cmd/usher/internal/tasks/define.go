@@ -231,7 +231,8 @@ func taskCall(c *command.Call, old *api.HTTPCall) (*api.HTTPCall, error) {
 		out.Status = c.CLI.IntSlice("status")
 	}
 	var headers []string
-	if c.SetLists(map[string]*[]string{"header": &headers}); c.CLI.IsSet("header") {
+	c.SetLists(map[string]*[]string{"header": &headers})
+	if c.CLI.IsSet("header") {
 		out.Header = nil
 	}
 	if out.URL == "" {

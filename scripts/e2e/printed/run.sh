@@ -229,7 +229,7 @@ guides() {
   trust "$work/roots.pem"
   start_apps
   follow serve/apps 'Run your first app' '1,/^Then deploy/{/^Then deploy/!d}; s/ --follow//'
-  follow serve/sign-in 'Set up' '/ add own /d; /user add ada/d; /--url/d' # the first guide has added both
+  follow serve/sign-in 'Set up' '/user add ada/d; /--url/d' # the first guide has added her
   follow serve/sign-in 'Local users' 's/--group finance/--group sales/'
   expect "ada opens the app, although no command for it had --https" browser_shows http://apps.example/sales/ 'Hello, ada.'
   follow serve/sign-in Grants
@@ -258,22 +258,30 @@ guides() {
 }
 
 intranet() {
-  local files
+  local n
   start_machine 4
   expect "the laptop has only the binary" guest 4 sh -ec 'dpkg-deb -x /root/usher_*.deb /opt; cp /opt/usr/bin/usher /usr/bin'
-  follow start/first-cluster 'Form the cluster'
-  start_apps
-  files=$(cat "$work"/n[123]/etc/usher/usher.yaml)
-  follow start/intranet 'On a node'
-  expect "no node's file has changed" test "$files" = "$(cat "$work"/n[123]/etc/usher/usher.yaml)"
+  for n in 1 2; do # An earlier cluster has left an app on these machines.
+    mkdir -p "$work/n$n/srv/usher/apps/.usher"
+    echo '{"library": "apps", "id": 7, "born": 1}' >"$work/n$n/srv/usher/apps/.usher/library"
+    cp -r docs/examples/apps/shiny-r "$work/n$n/srv/usher/apps/payroll"
+  done
+  follow start/intranet 'On the nodes'
+  for n in 1 2; do
+    expect "n$n has set the old app aside" guest "$n" sh -c 'test -d /srv/usher/apps.before-*/payroll -a ! -e /srv/usher/apps/payroll'
+  done
   rm -rf "$work/reader"
-  expect "Chromium refuses the app without the root" browser_shows https://apps.corp.internal/hello/ ERR_CERT_AUTHORITY_INVALID
-  expect "the page for users has the same root" cmp "$work/n1/root/root.crt" <(curl -fsS http://apps.corp.internal/usher/ca.crt)
-  trust "$work/n1/root/root.crt"
-  expect "ada signs in and opens the app" browser_shows http://apps.corp.internal/hello/ 'Hello, ada.'
-  expect "and the console" browser_shows https://admin.corp.internal/ 'No problems'
+  expect "Chromium refuses the apps without the root" browser_shows https://apps.corp.internal/ ERR_CERT_AUTHORITY_INVALID
+  expect "users can fetch the root" curl -fsS -o "$work/root.crt" http://apps.corp.internal/usher/ca.crt
+  expect "and it is the only one" cmp "$work/root.crt" <(guest 1 usher cluster ca --doors)
+  trust "$work/root.crt"
   on=4 follow start/intranet 'On a laptop'
-  expect "her app is served" browser_shows https://apps.corp.internal/sales/ 'Hello, ada.'
+  expect "ada signs in and opens her app" browser_shows http://apps.corp.internal/sales/ 'Hello, ada.'
+  expect "and the console" browser_shows https://admin.corp.internal/ 'No problems'
+  sed -i '1i library(absent)' "$work/n4/root/hello/app.R"
+  on=4 run_command '! usher app deploy ./hello' 'n1: failed: the R package absent is missing; ...'
+  sed -i 1d "$work/n4/root/hello/app.R"
+  on=4 run_command 'usher app deploy ./hello'
   on=4 run_command 'usher console' 'https://admin.corp.internal/console/'
   expect "there is no warning" soon quiet
 
@@ -336,7 +344,8 @@ team() {
   flag=$(grep -o -m 1 -- '--private-ca [a-z.]*' docs/start/first-cluster.md)
   run_blocks run_command < <(sed "/^## Schedule a task/Q; s/wiki.example.com/wiki.corp.internal/g; s/wiki --https/& $flag/" docs/start/first-cluster.md)
   start_apps
-  follow start/intranet 'On a node' '/ add own /d; /user add ada/d'
+  follow start/intranet 'In an existing cluster'
+  run_command 'sudo usher cluster ca --doors > root.crt'
   expect "there is one root" test "$(grep -c BEGIN "$work/n1/root/root.crt")" = 1
   trust "$work/n1/root/root.crt"
   export CURL_CA_BUNDLE=$work/n1/root/root.crt

@@ -49,14 +49,17 @@ func TestManualHasAtMostFourPagesAtItsTopLevel(t *testing.T) {
 func TestIndexListsEveryDecisionRecordWithItsTitle(t *testing.T) {
 	records, err := fs.Glob(os.DirFS(root), "docs/adr/0*.md")
 	testkit.OK(t, err)
-	var want string
+	index := read(t, "docs/adr/README.md")
 	for _, record := range records {
 		heading, _, _ := strings.Cut(read(t, record), "\n")
 		number, title, _ := strings.Cut(strings.TrimPrefix(heading, "# "), ": ")
-		want += "| [" + number + "](" + filepath.Base(record) + ") | " + title + " |\n"
+		want := "| [" + number + "](" + filepath.Base(record) + ") | " + title + " |\n"
+		if !strings.Contains(index, want) {
+			t.Errorf("docs/adr/README.md lacks this row; add it under its subject:\n%s", want)
+		}
 	}
-	if _, got, _ := strings.Cut(read(t, "docs/adr/README.md"), "|---|---|\n"); got != want {
-		t.Errorf("docs/adr/README.md lists\n%s\nwant\n%s", got, want)
+	if got := strings.Count(index, "\n| ["); got != len(records) {
+		t.Errorf("docs/adr/README.md has %d rows, want one for each of the %d records", got, len(records))
 	}
 }
 

@@ -329,7 +329,7 @@ func nodeActivate(c *command.Call) (err error) {
 	}
 	if err == nil && c.CLI.String("output") != command.FormatJSON {
 		fmt.Fprintln(c.Stderr, "users who now work elsewhere stay there; to even them out, lower session.affinity for a night, or use "+
-			"usher session move: see docs/serve/sessions.md#even-out-the-users")
+			"usher session move: see docs/reference/sessions.md#even-out-the-users")
 	}
 	return err
 }

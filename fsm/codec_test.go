@@ -153,7 +153,7 @@ func samples() []Command {
 		&SignOutUser{User: "u"},
 		&ChangePassword{Node: "n", User: "u", Hash: "h", If: 1},
 		&EndPass{Node: "n", User: "u", Pass: 1},
-		&PutUser{User{Name: "n", Groups: []string{"g"}, Hash: "h", By: "b", At: 1}, 2},
+		&PutUser{User{Name: "n", Groups: []string{"g"}, Hash: "h", By: "b", At: 1}, 2, RoleAuthor},
 		&RemoveUser{Name: "n", If: 1},
 		&CreateUserToken{
 			UserToken{

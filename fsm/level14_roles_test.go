@@ -25,10 +25,9 @@ func (r *recorder) localRoles(raised bool) {
 		expect(&RemoveUser{Name: "kim"}, before)
 		return
 	}
-	if SignInProvider.In(r.f.View()) != "" {
-		expect(put("kim", NoRole), "user:kim=admin,"+others) // The entry belongs to the provider's user.
-		r.ok(&UnsetSetting{Key: string(SignInProvider)})
-	}
+	r.ok(&SetSetting{Key: signInProvider, Value: "corp"})
+	expect(put("kim", NoRole), "user:kim=admin,"+others) // The entry belongs to the provider's user.
+	r.ok(&UnsetSetting{Key: signInProvider})
 	expect(put("kim", RoleAuthor), "local:kim=author,"+others)
 	expect(put("kim", NoRole), others)
 	expect(put("kim", RoleViewer), "local:kim=viewer,"+others)

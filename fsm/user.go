@@ -77,6 +77,10 @@ func (c *PutUser) apply(t *tx) *Error {
 	if err := match(c.If, m, "user "+row.Name); err != nil {
 		return err
 	}
+	roles, err := t.rolesWith(row.Name, c.Role)
+	if err != nil {
+		return err
+	}
 	if row.Hash == "" {
 		row.Hash = old.Hash
 	} else if old != nil {
@@ -87,10 +91,8 @@ func (c *PutUser) apply(t *tx) *Error {
 	}
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
 	t.put(tableUsers, &row)
-	if c.Role == "" || levelIn(t.txn) < LevelLocalRoles { // Older nodes would not decode the field.
-		return nil
-	}
-	return t.setUserRole(row.Name, c.Role)
+	t.putRoles(roles)
+	return nil
 }
 
 func (u *User) check() *Error {
@@ -139,7 +141,8 @@ func (c *RemoveUser) apply(t *tx) *Error {
 	t.del(tableUsers, old)
 	ignoreCase := UserIgnoreCase.In(viewOf(t.txn)) // A token that was created before this setting was enabled may have a mixed-case name.
 	t.revokeUserTokens(func(k *UserToken) bool { return k.User == c.Name || ignoreCase && strings.ToLower(k.User) == c.Name })
-	return t.dropUserRole(c.Name)
+	t.dropUserRole(c.Name)
+	return nil
 }
 
 // Limits on user tokens.

@@ -11,46 +11,49 @@ const NoRole Role = "none"
 // LocalRoleKind begins the entries of sign_in.roles that match only a local account, as in local:ada=author.
 const LocalRoleKind = "local"
 
-// setUserRole replaces a local user's entries in sign_in.roles.
-func (t *tx) setUserRole(user string, role Role) *Error {
+// rolesWith returns the value of sign_in.roles in which a local user has the role of a PutUser command.
+func (t *tx) rolesWith(user string, role Role) (string, *Error) {
 	v := viewOf(t.txn)
-	entries := slices.DeleteFunc(splitList(TextKey(SignInRoles).In(v)), func(entry string) bool {
-		return isLocalEntry(entry, user) || v.isEntryByName(entry, user)
-	})
+	old := TextKey(SignInRoles).In(v)
+	if role == "" || levelIn(t.txn) < LevelLocalRoles { // Older nodes would not decode the field.
+		return old, nil
+	}
+	others := slices.DeleteFunc(splitList(old), func(entry string) bool { return isLocalEntry(entry, user) || v.isEntryByName(entry, user) })
 	if role == NoRole {
-		return t.putRoles(entries)
+		return strings.Join(others, ","), nil
 	}
 	if err := t.checkRole(role); err != nil {
-		return err
+		return "", err
 	}
 	if strings.Contains(user, ",") {
-		return refuse(CodeInvalid, "%s cannot name a user with a comma: give the role to one of the user's groups", SignInRoles)
+		return "", refuse(CodeInvalid, "%s cannot name a user with a comma: give the role to one of the user's groups", SignInRoles)
 	}
 	// The first entry wins among equally powerful roles.
-	return t.putRoles(slices.Insert(entries, 0, LocalRoleKind+":"+user+"="+string(role)))
+	value := strings.Join(slices.Insert(others, 0, LocalRoleKind+":"+user+"="+string(role)), ",")
+	if spec, _ := t.settings().find(string(SignInRoles)); int64(len(value)) > spec.Max {
+		return "", refuse(CodeLimit, "%s would exceed %d bytes: give the role to a group, and add the users to it", SignInRoles, spec.Max)
+	}
+	return t.settings().canonical(levelIn(t.txn), string(SignInRoles), value)
 }
 
 // dropUserRole keeps a removed user's role from passing to the next account of that name.
-func (t *tx) dropUserRole(user string) *Error {
+func (t *tx) dropUserRole(user string) {
 	if levelIn(t.txn) < LevelLocalRoles {
-		return nil
+		return
 	}
 	entries := splitList(TextKey(SignInRoles).In(viewOf(t.txn)))
-	return t.putRoles(slices.DeleteFunc(entries, func(entry string) bool { return isLocalEntry(entry, user) }))
+	t.putRoles(strings.Join(slices.DeleteFunc(entries, func(entry string) bool { return isLocalEntry(entry, user) }), ","))
 }
 
-func (t *tx) putRoles(entries []string) *Error {
-	key, value := string(SignInRoles), strings.Join(entries, ",")
-	spec, _ := t.settings().find(key)
-	switch {
-	case value == TextKey(SignInRoles).In(viewOf(t.txn)):
-		return nil
-	case value == "":
-		return (&UnsetSetting{Key: key}).apply(t)
-	case int64(len(value)) > spec.Max:
-		return refuse(CodeLimit, "%s would exceed %d bytes: give the role to a group, and add the users to it", key, spec.Max)
+func (t *tx) putRoles(value string) {
+	old := get[*Setting](t.txn, tableSettings, string(SignInRoles))
+	switch value {
+	case TextKey(SignInRoles).In(viewOf(t.txn)):
+	case "":
+		t.del(tableSettings, old)
+	default:
+		t.putSetting(old, string(SignInRoles), value)
 	}
-	return (&SetSetting{Key: key, Value: value}).apply(t)
 }
 
 // holderOf returns an entry of sign_in.roles without its role. A name may contain "=" too.

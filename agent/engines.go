@@ -79,7 +79,11 @@ func (a *Agent) tryEngines(ctx context.Context, q rpc.EngineTrial) rpc.EngineTri
 		return rpc.EngineTrialResult{Declines: true}
 	}
 	out := rpc.EngineTrialResult{URLs: make([]rpc.TriedURL, len(q.URLs))}
-	for i, trial := range a.engines.Try(ctx, q.URLs) {
+	trust := map[int]*local.Trust{}
+	for i, t := range q.Trust {
+		trust[i] = new(local.Trust(t))
+	}
+	for i, trial := range a.engines.Try(ctx, a.Config(), q.URLs, trust) {
 		out.URLs[i] = rpc.TriedURL(trial)
 	}
 	return out

@@ -41,6 +41,8 @@ type Node struct {
 
 	Load    NodeLoad `json:"load"`
 	Engines []Engine `json:"engines"`
+	// Forwards names the shared engines to which the node is a route. Engines has only those that it owns.
+	Forwards []string `json:"forwards,omitempty"`
 	// DaySessions is the peak number of sessions for every ten minutes of the last 24 hours, with Unknown for gaps. It is set only
 	// with the option WithDay.
 	DaySessions []int `json:"day_sessions,omitempty"`
@@ -145,6 +147,9 @@ type Engine struct {
 	// present owner. Routes for one engine accept it under any node.
 	Shared    bool  `json:"shared,omitempty"`
 	ReachedBy []Ref `json:"reached_by,omitempty"` // if Shared: the running nodes whose probes it passes
+	// AbsentSessions counts those of a shared engine's Sessions whose node has stopped. They cannot be listed, moved or closed until
+	// their next request.
+	AbsentSessions int `json:"absent_sessions,omitempty"`
 }
 
 // Values of Engine.Origin.
@@ -386,4 +391,15 @@ func (c *Client) Documents(ctx context.Context, opts ...Option) (List[Document],
 // Document returns one document with its sessions.
 func (c *Client) Document(ctx context.Context, key string, opts ...Option) (Document, error) {
 	return get[Document](ctx, c, "/v1/documents/"+segment(key), opts)
+}
+
+// OwnSessions counts the sessions that depend on the node. Those of shared engines do not, if another node reaches them.
+func (n *Node) OwnSessions() int {
+	own := n.Load.Sessions
+	for _, e := range n.Engines {
+		if len(e.ReachedBy) > 1 {
+			own -= e.Sessions
+		}
+	}
+	return own
 }

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/base64"
 	"fmt"
@@ -101,6 +102,73 @@ func (c *sharedCluster) wantServer(when string, b browser, want string) {
 	}
 }
 
+// moveToSecond moves a user's session to the second server.
+func (c *sharedCluster) moveToSecond(b browser) {
+	c.T.Helper()
+	client := c.Up()[0].API()
+	l, err := client.Sessions(c.T.Context(), api.SessionFilter{})
+	testkit.OK(c.T, err)
+	s := l.Items[slices.IndexFunc(l.Items, func(s api.Session) bool { return strings.HasPrefix(s.ID, b.session) })]
+	c.succeeds(client.MoveSession(c.T.Context(), s.ID, api.SessionMove{From: s.Engine, To: "wiki-2"}))
+}
+
+func TestIdleSessionsOfSharedServerCountAfterTheirNodeHasStopped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 1)
+		c.spec.Settings = map[string]string{"engine.max_sessions": "2", "session.idle_timeout": "1m"}
+		c.share()
+		owner, other := c.owner()
+		b := c.userOn("wiki", other)
+		c.userOn("wiki", other)
+		expect := func(when string, sessions, absent int) {
+			t.Helper()
+			time.Sleep(4 * time.Second)
+			if e := c.enginesAt(other)[0]; e.Sessions != sessions || e.AbsentSessions != absent {
+				t.Errorf("%s, there are %d sessions, of which %d are absent; want %d and %d", when, e.Sessions, e.AbsentSessions, sessions, absent)
+			}
+		}
+		owner.Stop()
+		expect("without their node", 2, 2)
+		owner.Start()
+		c.awaitRoutes()
+		c.wantServer("after the restart", b, "wiki")
+		expect("after one has returned", 2, 1)
+		if got := c.user(other).Get("/"); got.status != http.StatusServiceUnavailable {
+			t.Errorf("a third user got %v, want 503, because the server is full", got)
+		}
+		time.Sleep(90 * time.Second)
+		expect("after the idle timeout", 0, 0)
+	})
+}
+
+func TestMoveTakesASessionFromAllRoutesToItsServer(t *testing.T) {
+	t.Parallel()
+	for _, nodes := range []int{2, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newSharedCluster(t, nodes, 2)
+			c.share()
+			owner, other := c.owner()
+			b := c.userOn("wiki", other)
+			first, _ := b.dialEcho()
+			defer first.CloseNow()
+			c.succeeds(other.API().Drain(t.Context(), owner.Name, api.StateChange{}))
+			c.Settle()
+			second, _ := b.dialEcho()
+			defer second.CloseNow()
+			c.moveToSecond(b)
+			for i, ws := range []*websocket.Conn{first, second} {
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				if _, _, err := ws.Read(ctx); ctx.Err() != nil {
+					t.Errorf("%d nodes: WebSocket %d is still open (%v), want it closed by the move", nodes, i, err)
+				}
+				cancel()
+			}
+			c.wantServer("after the move", b, "wiki-2")
+		})
+	}
+}
+
 func TestSharedServerCountsOnceWhileItsSessionsChangeRoutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -147,18 +215,17 @@ func TestSharedServerIsDrainedAndEmptiedThroughAnyNode(t *testing.T) {
 		c, ctx := newSharedCluster(t, 3, 2), t.Context()
 		c.share()
 		owner, other := c.owner()
-		stays, moves := c.userOn("wiki", other), c.userOn("wiki", other)
+		stays, moves, idle := c.userOn("wiki", other), c.userOn("wiki", other), c.userOn("wiki", other)
 		c.succeeds(other.API().DrainEngine(ctx, peer.MakeEngineID(other.ID(), "wiki"), api.StateChange{}))
-		l, err := other.API().Sessions(ctx, api.SessionFilter{})
-		testkit.OK(t, err)
-		id := l.Items[slices.IndexFunc(l.Items, func(s api.Session) bool { return strings.HasPrefix(s.ID, moves.session) })].ID
-		c.succeeds(other.API().MoveSession(ctx, id, api.SessionMove{To: "wiki-2"}))
+		c.moveToSecond(moves)
+		c.moveToSecond(idle)
 		c.wantServer("after the move", moves, "wiki-2")
 		testkit.OK(t, other.API().RemoveNode(ctx, owner.Name, false))
 		owner.Crash()
 		c.Settle()
 		c.wantServer("without the owner", stays, "wiki")
 		c.wantServer("after the move, without the owner", moves, "wiki-2")
+		c.wantServer("with the cookie from before the move, without the owner", idle, "wiki-2")
 		for range 10 {
 			c.wantServer("while wiki drains", c.user(other), "wiki-2")
 		}
@@ -229,6 +296,17 @@ func TestReloadReachesEachSharedServerOnce(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		if got := c.servers[0].reloads.Load(); got != 1 {
 			t.Errorf("the server has reloaded %d times, want once", got)
+		}
+		_, other := c.owner()
+		spec.Tag = "etl"
+		c.succeeds(other.API().UpdateNode(t.Context(), other.Name, api.NodeUpdate{Tags: &[]string{"etl"}}))
+		c.succeeds(other.API().PutTask(t.Context(), "all", spec))
+		c.Settle()
+		c.succeeds(other.API().RunTask(t.Context(), "all"))
+		time.Sleep(10 * time.Second)
+		other.expectWarning("with a tag that the owner lacks", "task_impossible/all", "")
+		if got := c.servers[0].reloads.Load(); got != 2 {
+			t.Errorf("with a tag that the owner lacks, the server has reloaded %d times in all, want twice", got)
 		}
 	})
 }
@@ -301,9 +379,12 @@ func TestHTTPSServerIsTrustedByItsApplicationOrByTheNode(t *testing.T) {
 		} {
 			spec := wikiAt("https://10.7.0.1")
 			spec.Settings = map[string]string{string(fsm.EngineCertificateAuthorities): tt.authorities, string(fsm.EngineCertificateNames): tt.names}
-			putWiki(c.Cluster, spec)
 			n.Config.Engine.TLSNames = tt.inFile
 			n.reconfigure()
+			if tt.wantError != "" && tt.inFile == nil {
+				wantRefused(c.Cluster, spec, api.CodeEngineUnreachable, tt.wantError)
+			}
+			putWiki(c.Cluster, spec, api.Accept(api.CodeEngineUnreachable))
 			time.Sleep(10 * time.Second)
 			if e := c.enginesAt(n)[0]; !strings.Contains(e.Error, tt.wantError) || (e.Health == peer.Healthy) != (tt.wantError == "") {
 				t.Errorf("with the names %q and %q, the engine is %s with the error %q, want the error %q", tt.names, tt.inFile, e.Health, e.Error, tt.wantError)

@@ -224,17 +224,24 @@ func (e *Engine) openSocket(ctx context.Context) (net.Conn, error) {
 	tc := tls.Client(rawio.NewConn(conn), e.tls)
 	if err := tc.HandshakeContext(ctx); err != nil {
 		_ = conn.Close() // Closing tc would try to send an alert.
-		switch otherName := errors.As(err, new(x509.HostnameError)); {
-		case otherName && e.cfg.FromCluster:
-			err = fmt.Errorf("%w; to expect one of its names, give its application --engine-tls-name", err)
-		case otherName:
-			err = fmt.Errorf("%w; to expect one of its names, set engine.tls_names", err)
-		case e.cfg.FromCluster && errors.As(err, new(x509.UnknownAuthorityError)):
-			err = fmt.Errorf("%w; to trust its CA, give its application --engine-ca", err)
-		}
-		return nil, fmt.Errorf("tls handshake with engine %s: %w", e.cfg.Name, err)
+		return nil, fmt.Errorf("tls handshake with engine %s: %w", e.cfg.Name, ExplainHandshake(err, e.cfg.FromCluster))
 	}
 	return tc, nil
+}
+
+// ExplainHandshake adds the remedy to an error of a TLS handshake with an engine. fromCluster means that an application defines it.
+func ExplainHandshake(err error, fromCluster bool) error {
+	switch mismatch, otherName := errors.AsType[x509.HostnameError](err); {
+	case otherName && len(mismatch.Certificate.DNSNames)+len(mismatch.Certificate.IPAddresses) == 0:
+		return fmt.Errorf("%w; give the server a certificate with a subject alternative name", err)
+	case otherName && fromCluster:
+		return fmt.Errorf("%w; to expect one of its names, give its application --engine-tls-name", err)
+	case otherName:
+		return fmt.Errorf("%w; to expect one of its names, set engine.tls_names", err)
+	case fromCluster && errors.As(err, new(x509.UnknownAuthorityError)):
+		return fmt.Errorf("%w; to trust its CA, give its application --engine-ca", err)
+	}
+	return err
 }
 
 func (e *Engine) dialOnce(ctx context.Context) (net.Conn, error) {

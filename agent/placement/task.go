@@ -192,7 +192,7 @@ func matchingEngines(n TaskNeeds, w *Worker) (names []string, reason string, dep
 				depth = 6
 			}
 		// A run that was planned for a former owner can still reach the engine from there.
-		case n.Only == "" && w.Routes.IsSpare(w.ID, e.Name):
+		case n.Only == "" && w.Routes.IsSpareWithTag(w.ID, e.Name, n.Tag):
 			if depth < 7 {
 				reason, depth = fmt.Sprintf("is not the owner of the shared engine %q", e.Name), 6
 			}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -25,6 +26,7 @@ func TestServersWithoutAnAgentAreManagedByTheirNames(t *testing.T) {
 	for line, want := range map[string]string{
 		"node set --engine far-2 --weight 7":                     "far-2 has the weight 7",
 		"node set --engine near --weight 7":                      `no server without an agent is named "near"`,
+		"node drain --engine far-2 --deadline 1s":                "with 2 sessions left, idle since",
 		"node set --weight 7":                                    "exit 2",
 		"application set far --remove-engine far-2":              `"engine_urls":["https://a.example"]`,
 		"application set far --remove-engine https://a.example/": `"engine_urls":["https://b.example"]`,
@@ -36,6 +38,11 @@ func TestServersWithoutAnAgentAreManagedByTheirNames(t *testing.T) {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.fill()
 		shared := api.Engine{ID: id, Name: "far-2", Node: ref(id1, "bi-1"), Shared: true, Weight: 7}
+		shared.State, shared.Sessions, shared.AbsentSessions = peer.StateDraining, 2, 2
+		server.on("POST /v1/engines/"+string(id)+"/drain", shared)
+		server.on("GET /v1/engines/"+string(id), shared)
+		now := f.Now()
+		f.Now = func() time.Time { now = now.Add(time.Second); return now }
 		server.on("GET /v1/engines", api.List[api.Engine]{Items: []api.Engine{{Name: "near"}, shared}})
 		server.on("PATCH /v1/engines/"+string(id), shared)
 		server.on("GET /v1/applications/far", far)

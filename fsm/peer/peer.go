@@ -246,6 +246,8 @@ type EngineLoad struct {
 	FromCluster bool
 	// Builtin means that the engine runs inside the agent, and so stops with it. Nodes below feature level 12 never set it.
 	Builtin bool
+	// Traced counts the open sessions of a shared engine that the node knows of, including those of other nodes and of stopped agents.
+	Traced int
 }
 
 // MaxDocuments limits the documents listed per engine in a report, to keep gossip messages small.

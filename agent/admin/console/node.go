@@ -77,6 +77,8 @@ func (p *nodePage) lead() string {
 		return p.T("This node has been unreachable since %s. Other nodes are serving its users.", p.When(n.Since))
 	case n.Status != peer.StatusAlive && n.Status != peer.StatusSuspect:
 		return p.T("This node is unreachable. Other nodes are serving its users.")
+	case len(n.Engines) == 0 && len(n.Forwards) > 0:
+		out = append(out, p.T("This node forwards to %s.", p.Some(n.Forwards)))
 	case len(n.Engines) == 0:
 		out = append(out, p.T("This node has no engine."))
 	default:
@@ -221,7 +223,7 @@ func removeNodeDialog(v *request) (*dialog, error) {
 		Fields:  []field{{Name: "force", Label: v.T("Remove even if the cluster loses its quorum and becomes read-only"), Kind: "check"}},
 		Command: command("usher", "node", "remove", n.Name), Do: v.T("Remove %s", n.Name), Back: at("nodes", n.Name),
 	}
-	if s := n.Load.Sessions; s > 0 {
+	if s := n.OwnSessions(); s > 0 {
 		q.Text = append(q.Text,
 			v.Count(s, "One open session will be lost. To avoid that, drain the node first.",
 				"%s open sessions will be lost. To avoid that, drain the node first."))
@@ -315,6 +317,9 @@ func drainEngineDialog(v *request) (*dialog, error) {
 		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Engine upgrade")}},
 		Command: engineCommand("drain", e), Do: v.T("Drain"), Back: at("nodes", e.Node.Name),
 	}
+	if e.Shared {
+		q.Title = v.T("Drain %s?", e.Name)
+	}
 	if e.Sessions > 0 {
 		q.Text = append(q.Text,
 			v.Count(e.Sessions, "The open session continues until it ends.", "The %s open sessions continue until they end."))
@@ -334,8 +339,12 @@ func activateEngineDialog(v *request) (*dialog, error) {
 	if err != nil {
 		return nil, err
 	}
+	title := v.T("Activate engine %s on %s?", e.Name, e.Node.Name)
+	if e.Shared {
+		title = v.T("Activate %s?", e.Name)
+	}
 	return &dialog{
-		Title: v.T("Activate engine %s on %s?", e.Name, e.Node.Name), Text: []string{v.T("It starts accepting new sessions immediately.")},
+		Title: title, Text: []string{v.T("It starts accepting new sessions immediately.")},
 		Command: engineCommand("activate", e), Do: v.T("Activate"), Back: at("nodes", e.Node.Name),
 	}, nil
 }

@@ -103,7 +103,7 @@ func (p *nodesPage) Note(n api.Node) string {
 		return p.T("Reason: %s.", n.StateReason)
 	case n.State == peer.StateStandby:
 		return p.T("Takes over if a node fails")
-	case len(n.Engines) == 0 && n.Voter:
+	case len(n.Engines)+len(n.Forwards) == 0 && n.Voter:
 		return p.T("Voter without an engine")
 	}
 	return ""
@@ -112,7 +112,7 @@ func (p *nodesPage) Note(n api.Node) string {
 // NodeButtons returns the buttons for a node's row in a list.
 func (v *request) NodeButtons(n api.Node) []button {
 	if n.State == peer.StateActive {
-		if len(n.Engines) == 0 {
+		if len(n.Engines)+len(n.Forwards) == 0 {
 			return nil
 		}
 		return v.buttons(button{Name: v.T("Drain"), Href: at("nodes", n.Name, "drain"), Needs: "operator", Class: "quiet"})
@@ -125,7 +125,7 @@ func (v *request) others(n api.Node) ([]string, error) {
 	all, err := v.api.Nodes(v.ctx(), api.Page(api.MaxPage, ""))
 	var out []string
 	for _, o := range all.Items {
-		healthy := slices.ContainsFunc(o.Engines, func(e api.Engine) bool { return e.Health == peer.Healthy })
+		healthy := len(o.Forwards) > 0 || slices.ContainsFunc(o.Engines, func(e api.Engine) bool { return e.Health == peer.Healthy })
 		if o.ID != n.ID && o.State == peer.StateActive && o.Status == peer.StatusAlive && healthy {
 			out = append(out, o.Name)
 		}
@@ -167,7 +167,7 @@ func drainDialog(v *request) (*dialog, error) {
 	if len(others) == 0 {
 		q.Danger, q.Text = true, []string{v.T("No other node is available. New sessions will be refused until you activate one.")}
 	}
-	if s := n.Load.Sessions; s > 0 {
+	if s := n.OwnSessions(); s > 0 {
 		q.Text = append(q.Text, v.Count(s, "The open session continues until it ends.", "The %s open sessions continue until they end."))
 	}
 	if len(n.Runs) > 0 {

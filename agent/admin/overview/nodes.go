@@ -57,6 +57,11 @@ func nodeOf(s *State, n *fsm.Node, rules engineRules) api.Node {
 			out.Load.ReportAge = ageOfReport(s.Now.Time().Sub(p.Load.Received))
 		}
 	}
+	for _, e := range rules.shared {
+		if slices.ContainsFunc(s.Routes()[e.Name], func(r routes.Route) bool { return r.Node.ID == n.ID }) {
+			out.Forwards = append(out.Forwards, e.Name)
+		}
+	}
 	out.Engines = enginesOf(s, n, rules)
 	for _, e := range out.Engines {
 		out.Load.Sessions += e.Sessions
@@ -145,6 +150,7 @@ func addRoutes(e *api.Engine, all routes.Table) {
 	own := peer.EngineLoad{Name: e.Name, Sessions: e.Sessions, InFlight: e.InFlight, Documents: e.Documents, Usage: all[e.Name][0].Load.Usage}
 	total := all.AddOthers(e.Node.ID, own)
 	e.Sessions, e.InFlight, e.Documents, e.Usage = total.Sessions, total.InFlight, rest.NonNil(total.Documents), api.UsageOf(total.Usage)
+	e.AbsentSessions = all.Absent(e.Name)
 	e.Shared, e.NodeState = true, peer.StateActive // No node's state applies to it.
 	for _, r := range all[e.Name] {
 		if r.Works() && !r.Gone() {

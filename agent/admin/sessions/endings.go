@@ -104,7 +104,7 @@ func deadlineThreats(node peer.ID, deadline fsm.Stamp) []threat {
 	if deadline == 0 {
 		return nil
 	}
-	return []threat{{func(s api.Session) bool { return s.Node.ID == node }, false}}
+	return []threat{{func(s api.Session) bool { return s.Node.ID == node && !s.Shared }, false}}
 }
 
 // signOutThreats covers the sign-ins that end at an application, which is nil for the default one.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -33,7 +34,8 @@ type EngineReview struct {
 // nodeTrial is one node's part of a review.
 type nodeTrial struct {
 	node    *fsm.Node
-	checks  []api.EngineCheck // empty if the node declines such engines
+	checks  []api.EngineCheck       // empty if the node declines such engines
+	trust   map[int]rpc.EngineTrust // by index in checks
 	refusal string
 }
 
@@ -42,7 +44,7 @@ type nodeTrial struct {
 func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out EngineReview, _ error) {
 	changed := slices.DeleteFunc(after.Applications(), func(a *fsm.Application) bool {
 		old := before.Application(a.Name)
-		return len(a.EngineURLs) == 0 || a.DefinesSameEngines(old) && sameNodes(before, after, old, a)
+		return len(a.EngineURLs) == 0 || a.DefinesSameEngines(old) && sameWay(before, after, old, a)
 	})
 	if err := before.CheckSharedLimit(after.Applications()); err != nil {
 		return out, err
@@ -78,6 +80,16 @@ func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out Engine
 	return out, nil
 }
 
+// sameWay reports whether an application reaches its engines from the same nodes as before, and trusts the same certificates.
+func sameWay(before, after fsm.View, old, a *fsm.Application) bool {
+	return sameNodes(before, after, old, a) && reflect.DeepEqual(trustOf(before, old, ""), trustOf(after, a, ""))
+}
+
+func trustOf(v fsm.View, a *fsm.Application, engine string) rpc.EngineTrust {
+	of := v.For(a)
+	return rpc.EngineTrust{Engine: engine, Authorities: fsm.EngineCertificateAuthorities.In(of), Names: fsm.EngineCertificateNames.In(of)}
+}
+
 func sameNodes(before, after fsm.View, old, a *fsm.Application) bool {
 	return !slices.ContainsFunc(after.Nodes(), func(n *fsm.Node) bool { return a.Selects(n) != old.Selects(before.Node(n.ID)) })
 }
@@ -86,9 +98,14 @@ func sameNodes(before, after fsm.View, old, a *fsm.Application) bool {
 func (r EngineReviewer) tryAll(c *rest.Call, before, after fsm.View, applications []*fsm.Application) []*nodeTrial {
 	trials := map[api.Ref]*nodeTrial{}
 	for _, n := range after.Nodes() {
-		t, ref := &nodeTrial{node: n}, api.Ref{ID: n.ID, Name: n.Name}
+		t, ref := &nodeTrial{node: n, trust: map[int]rpc.EngineTrust{}}, api.Ref{ID: n.ID, Name: n.Name}
 		for _, a := range applications {
 			for i := 0; i < len(a.EngineURLs) && a.Selects(n); i++ {
+				// Earlier releases have accepted the other URLs whatever their certificates were.
+				trust := trustOf(after, a, a.EngineNames[i])
+				if a.Shares(trust.Engine) || len(trust.Authorities)+len(trust.Names) > 0 {
+					t.trust[len(t.checks)] = trust
+				}
 				t.checks = append(t.checks, api.EngineCheck{
 					Engine: peer.MakeEngineID(n.ID, a.EngineNames[i]), Node: ref, URL: a.EngineURLs[i], Problem: n.Name + " does not respond",
 				})
@@ -111,7 +128,7 @@ func (r EngineReviewer) tryAll(c *rest.Call, before, after fsm.View, application
 
 // try fills in a trial. If the node does not respond, its checks keep the problem that says so.
 func (r EngineReviewer) try(ctx context.Context, c *rest.Call, t *nodeTrial) {
-	var q rpc.EngineTrial
+	q := rpc.EngineTrial{Trust: t.trust}
 	for _, check := range t.checks {
 		q.URLs = append(q.URLs, check.URL)
 	}
@@ -175,7 +192,7 @@ func unreachable(before, after fsm.View, a *fsm.Application, checks []api.Engine
 		case len(problems) == 0:
 			return fmt.Sprintf("no node would run the engines of application %s: none has its tags, or those selected have "+
 				"--engine none or --engine-ignore-cluster", a.Name)
-		case slices.Contains(problems, ""), old != nil && slices.Contains(old.EngineURLs, url) && sameNodes(before, after, old, a):
+		case slices.Contains(problems, ""), old != nil && slices.Contains(old.EngineURLs, url) && sameWay(before, after, old, a):
 		default:
 			return fmt.Sprintf("no node can reach %s: %s", url, excerpt.List(problems, 5, "; "))
 		}

@@ -230,7 +230,8 @@ func (h *handlers) moveSession(c *rest.Call, in api.SessionMove) (api.MovedSessi
 		return api.MovedSession{}, err
 	}
 	out := api.MovedSession{ID: s.ID, From: s.Engine}
-	if in.From != "" && in.From != s.Engine {
+	shared := h.Overview.State(v).Routes()
+	if in.From != "" && !shared.Same(in.From, s.Engine) {
 		return out, rest.NewProblem(http.StatusConflict, api.CodeConflict, "the session has already moved to "+engineName(v, s.Engine),
 			"check the session before you move it again")
 	}
@@ -252,7 +253,7 @@ func (h *handlers) moveSession(c *rest.Call, in api.SessionMove) (api.MovedSessi
 	}); err != nil {
 		return out, err
 	}
-	done, err := moveOn(c, s, rpc.SessionMove{Among: []peer.EngineID{chosen.To}})
+	done, err := moveOnAllRoutes(c, s, shared[s.Engine.Name()], chosen.To)
 	h.sessions.Forget(hasID(s.ID))
 	out.To, out.Node, out.WebSockets, out.Requests = done.To, rest.RefOf(v, done.To.Node()), done.WebSockets, done.Requests
 	return out, err

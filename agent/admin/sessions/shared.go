@@ -6,13 +6,16 @@ import (
 	"net"
 	"slices"
 
+	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // RouteWarnings warns of the servers without an agent that would be out of service if one node stopped.
@@ -116,4 +119,32 @@ func mergeRoutes(all []api.Session) []api.Session {
 		out = append(out, s)
 	}
 	return out
+}
+
+// moveOnAllRoutes moves a session, which may still be open at further routes to its shared engine. Most routes do not have it, so their
+// errors are ignored.
+func moveOnAllRoutes(c *rest.Call, s api.Session, all []routes.Route, to peer.EngineID) (rpc.SessionMoved, error) {
+	move := rpc.SessionMove{Among: []peer.EngineID{to}}
+	moveAt := func(ctx context.Context, n api.Ref) {
+		if n.ID == c.Self() {
+			_, _ = c.Backend().MoveSession(ctx, s.ID, move)
+		} else {
+			_, _ = c.Peers().MoveSession(ctx, n.ID, s.ID, move)
+		}
+	}
+	var others []api.Ref
+	for _, r := range all {
+		switch node := (api.Ref{ID: r.Node.ID}); {
+		case r.Gone(), r.Engine == s.Engine:
+		case node.ID == to.Node(): // This comes first, because the arriving session would replace this one without closing its WebSockets.
+			moveAt(c.BoundedContext(), node)
+		default:
+			others = append(others, node)
+		}
+	}
+	done, err := moveOn(c, s, move)
+	if err == nil {
+		fanout.Each(c.BoundedContext(), others, moveAt)
+	}
+	return done, err
 }

@@ -160,7 +160,8 @@ func unmetRequirement(t *fsm.Task, nodes []api.Node) string {
 		if t.Tag != "" && !slices.Contains(n.Tags, t.Tag) || t.Program != "" && !slices.Contains(n.Programs, t.Program) {
 			continue
 		}
-		if t.Engine == "" || slices.ContainsFunc(n.Engines, func(e api.Engine) bool { return e.Name == t.Engine }) {
+		hasEngine := slices.ContainsFunc(n.Engines, func(e api.Engine) bool { return e.Name == t.Engine })
+		if t.Engine == "" || hasEngine || slices.Contains(n.Forwards, t.Engine) {
 			return ""
 		}
 	}

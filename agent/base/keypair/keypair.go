@@ -122,7 +122,7 @@ func Certificates(file []byte) ([]*x509.Certificate, error) {
 		}
 	}
 	if len(der) == 0 {
-		return nil, errors.New("the file contains no certificate in PEM or DER format")
+		return nil, errors.New("the file contains no certificate in PEM or DER format; convert a .p7b with openssl pkcs7 -print_certs")
 	}
 	return x509.ParseCertificates(der)
 }
@@ -136,6 +136,7 @@ func decode(file []byte) ([]*pem.Block, error) {
 		return nil, err
 	}
 	var out []*pem.Block
+	text = strings.ReplaceAll(text, "\ufeff", "") // Each of several concatenated files may have a byte order mark.
 	for rest := []byte(text); ; {
 		var b *pem.Block
 		if b, rest = pem.Decode(rest); b == nil {

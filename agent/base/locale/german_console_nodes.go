@@ -182,6 +182,7 @@ func germanConsoleNodes() map[string]string {
 		"The cluster is read-only":           "Der Cluster ist schreibgeschützt",
 		"The current version is %s old.":     "Die aktuelle Version ist %s alt.",
 		"The data source was down":           "Die Datenquelle war nicht erreichbar",
+		"This node forwards to %s.":          "Dieser Knoten leitet an %s weiter.",
 		"This node has no engine.":           "Dieser Knoten hat keine Engine.",
 		"This node is serving %s sessions.":  "Dieser Knoten bedient %s Sitzungen.",
 		"This node is serving 1 session.":    "Dieser Knoten bedient 1 Sitzung.",

@@ -120,7 +120,8 @@ func encodeReport(r report) []byte {
 			builtin |= 1 << i
 		}
 	}
-	kinds := fromCluster != 0 || builtin != 0
+	traced := slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.Traced != 0 })
+	kinds := fromCluster != 0 || builtin != 0 || traced
 	door := r.Load.DoorDown || failures != 0 || kinds
 	edges := len(r.Load.Edges) > 0 || noReload != 0 || door
 	lists := edges || slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.ListHash != 0 })
@@ -173,8 +174,13 @@ func encodeReport(r report) []byte {
 	if kinds {
 		b = binary.AppendUvarint(b, fromCluster)
 	}
-	if builtin != 0 {
+	if builtin != 0 || traced {
 		b = binary.AppendUvarint(b, builtin)
+	}
+	if traced {
+		for _, e := range r.Load.Engines {
+			b = binary.AppendUvarint(b, uint64(e.Traced))
+		}
 	}
 	return b
 }
@@ -264,6 +270,11 @@ func decodeReport(b []byte) (report, error) {
 			r.Load.Engines[i].Builtin = builtin>>i&1 != 0
 		}
 	}
+	if d.err == nil && len(d.b) > 0 {
+		for i := range r.Load.Engines {
+			r.Load.Engines[i].Traced = int(d.uint("traced sessions", math.MaxInt32))
+		}
+	}
 	if d.err != nil {
 		return report{}, d.err
 	}
@@ -323,6 +334,7 @@ func fit(r report) report {
 	for i := range l.Engines {
 		e := &l.Engines[i]
 		e.Sessions = clamp(e.Sessions, 0, math.MaxInt32)
+		e.Traced = clamp(e.Traced, 0, math.MaxInt32)
 		e.InFlight = clamp(e.InFlight, 0, math.MaxInt32)
 		e.Permille = clamp(e.Permille, -1, 1000)
 		e.Documents, e.Usage = documents(e.Documents), fitUsage(e.Usage)

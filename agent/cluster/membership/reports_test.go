@@ -332,6 +332,7 @@ func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	refusing.Load.Unreachable, refusing.Load.DoorDown = []peer.ID{refusing.ID}, true
 	refusing.Load.Engines[0].Usage.Signal, refusing.Load.Engines[0].Usage.Failures = peer.SignalRequests, peer.FailuresSuspected
 	refusing.Load.Engines[0].FromCluster, refusing.Load.Engines[0].Builtin = true, true
+	refusing.Load.Engines[0].Traced = 7
 	later := append(append([]byte{200}, encodeReport(refusing)[1:]...), "what version 200 says more"...)
 	if got, err := decodeReport(later); err != nil || !cmp.Equal(got, refusing) {
 		t.Errorf("decodeReport of a later version = %+v, %v, want its known fields", got, err)
@@ -444,6 +445,7 @@ func TestOversizedReportLosesDocumentsBeforeEngines(t *testing.T) {
 	for i := range worst {
 		worst[i].Name += strings.Repeat("n", maxEngineName-len(worst[i].Name))
 		worst[i].Sessions, worst[i].InFlight, worst[i].Permille = 1<<40, 1<<40, 1<<40
+		worst[i].Traced = 1 << 40
 	}
 	largest := report{ID: someID, Boot: 1<<64 - 1, Load: peer.Load{Seq: 1<<64 - 1, MemFreeBytes: 1<<64 - 1, Engines: worst}}
 	if b := encodeReport(fit(largest)); len(b) > maxReport {

@@ -112,7 +112,15 @@ type LocalEngine struct {
 
 // EngineTrial asks a node to connect to the URLs that an application is about to define as engines.
 type EngineTrial struct {
-	URLs []string `json:"urls"`
+	URLs  []string            `json:"urls"`
+	Trust map[int]EngineTrust `json:"trust,omitempty"` // by index in URLs; the node also verifies the certificates of these
+}
+
+// EngineTrust has an application's settings for the certificate of one of its engines.
+type EngineTrust struct {
+	Engine      string   `json:"engine"`
+	Authorities []string `json:"authorities,omitempty"`
+	Names       []string `json:"names,omitempty"`
 }
 
 // EngineTrialResult is the response to an EngineTrial.

@@ -220,6 +220,22 @@ func (s *Store) Expired(skip func(engine string) bool) (n int) {
 	return n
 }
 
+// CountOpen returns the number of open traces of each engine.
+func (s *Store) CountOpen() map[string]int {
+	now, lives, counts := s.cfg.Now().UnixNano(), s.cachedLives(), map[string]int{}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.entries {
+		if !e.open {
+			continue
+		}
+		if is, _ := s.resolve(e, now, lives); is.open {
+			counts[e.engine.Value()]++
+		}
+	}
+	return counts
+}
+
 // cachedLives returns Config.Lives for one pass over all entries.
 func (s *Store) cachedLives() func(engine string) Lives {
 	lives := map[string]Lives{}

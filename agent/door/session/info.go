@@ -71,12 +71,14 @@ func (o *Owner) Has(id ID) bool {
 // know the other signals. A closed session counts until its last request has ended, so that a drain waits for it.
 func (o *Owner) Loads() []peer.EngineLoad {
 	out := make([]peer.EngineLoad, 0, len(o.Engines()))
+	traced := o.countTraced()
 	for _, e := range o.Engines() {
 		l := e.load(o.reportedHealth(e), o.cfg.Now().UnixNano())
 		// If only the circuit breaker is open, another node must not take over, or each would send the engine requests in turn.
 		if probed, _ := e.Health(); probed == peer.Healthy && l.Health != probed && o.routes().Has(l.Name) {
 			l.Busy = true
 		}
+		l.Traced = traced[l.Name]
 		l.Sessions += o.closing.unfinished(e, o.table)
 		out = append(out, l)
 	}

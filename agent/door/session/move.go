@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -92,7 +93,7 @@ func (t *table) arrived(r *Session, c Claim, now int64) {
 // engine redirected it here or a door has given up on that engine. Otherwise it carries a cookie from an earlier stay here and must
 // go to the previous engine, which may never have learned that the move succeeded. settle returns that engine, or "" to serve the
 // request here.
-func (t *table) settle(at location, c *Claim) peer.EngineID {
+func (t *table) settle(at location, c *Claim, shared routes.Table) peer.EngineID {
 	s := t.shard(at.session)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +101,8 @@ func (t *table) settle(at location, c *Claim) peer.EngineID {
 	if r == nil || r.Engine != at.engine || !r.unconfirmed() {
 		return ""
 	}
-	if c.Open == "" && c.Left != r.left() {
+	redirected := c.Left.Why == r.left().Why && shared.Same(c.Left.From, r.left().From)
+	if c.Open == "" && !redirected {
 		return r.left().From
 	}
 	r.origin.unconfirmed = false

@@ -224,7 +224,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	if f := o.dead(e); f != nil {
 		return nil, f
 	}
-	if to := o.table.settle(location{c.Session, e}, &c); to != "" {
+	if to := o.table.settle(location{c.Session, e}, &c, o.routes()); to != "" {
 		return nil, movedOn(to)
 	}
 	now := o.cfg.Now().UnixNano()
@@ -239,6 +239,9 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	opened := r == nil
 	if opened {
 		if to := o.table.successor(location{c.Session, e}, c.arrival()); to != "" {
+			return nil, movedOn(to)
+		}
+		if to := o.movedElsewhere(&c); to != "" {
 			return nil, movedOn(to)
 		}
 	}

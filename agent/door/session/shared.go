@@ -2,6 +2,7 @@ package session
 
 import (
 	"cmp"
+	"maps"
 
 	"github.com/ushercluster/usher/agent/door/affinity"
 	"github.com/ushercluster/usher/agent/placement/routes"
@@ -25,6 +26,30 @@ func (o *Owner) ownLimit(e *LocalEngine) int {
 	}
 	elsewhere := o.routes().AddOthers(o.cfg.Self, peer.EngineLoad{Name: e.Name()}).Sessions
 	return cmp.Or(limit-elsewhere, -1)
+}
+
+// countTraced returns peer.EngineLoad.Traced for each shared engine.
+func (o *Owner) countTraced() map[string]int {
+	shared := o.routes()
+	if len(shared) == 0 {
+		return nil
+	}
+	counts := o.traces.CountOpen()
+	maps.DeleteFunc(counts, func(engine string, _ int) bool { return !shared.Has(engine) })
+	return counts
+}
+
+// movedElsewhere returns the engine to which another node has moved the session that a cookie is about to bring here, or "". Only that
+// node has the record of the move, but all have the trace.
+func (o *Owner) movedElsewhere(c *Claim) peer.EngineID {
+	if c.Open != "" || !o.routes().Has(c.Engine) {
+		return ""
+	}
+	trace, _ := o.traces.Find(affinity.OfSession(c.Session))
+	if trace.Engine == c.Engine {
+		return ""
+	}
+	return o.routes().Owner(trace.Engine)
 }
 
 // dropRerouted forgets the idle sessions that have since been used through another node. They have not ended, so they keep their seats

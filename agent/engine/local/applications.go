@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -174,8 +175,9 @@ type Trial struct {
 	Refused bool   // the node would never use this URL
 }
 
-// Try connects to engine URLs before an application stores them. It sends nothing on the connections.
-func (s *Set) Try(ctx context.Context, urls []string) []Trial {
+// Try connects to engine URLs before an application stores them. It sends nothing on the connections, except for a TLS
+// handshake with the URLs whose index is in trust.
+func (s *Set) Try(ctx context.Context, cfg config.Config, urls []string, trust map[int]*Trust) []Trial {
 	ctx, cancel := context.WithTimeout(ctx, engineTrialTimeout)
 	defer cancel()
 	out := make([]Trial, len(urls))
@@ -187,17 +189,40 @@ func (s *Set) Try(ctx context.Context, urls []string) []Trial {
 				out[i] = Trial{Problem: s.options.Node.Name() + ": " + err.Error(), Refused: true}
 				return
 			}
-			out[i] = s.tryEngine(ctx, u)
+			out[i] = s.tryEngine(ctx, cfg, u, trust[i])
 		})
 	}
 	all.Wait()
 	return out
 }
 
-func (s *Set) tryEngine(ctx context.Context, u *url.URL) Trial {
+// verify makes a TLS handshake as the engine would.
+func (s *Set) verify(ctx context.Context, cfg config.Config, conn net.Conn, host string, trust Trust) error {
+	roots, err := engineRoots(cfg.Engine.CA)
+	if err != nil {
+		return err
+	}
+	spec := engineSpec{Config: engine.Config{Name: trust.Engine}}
+	spec.FromCluster = !slices.ContainsFunc(cfg.Engines, func(e string) bool { return strings.HasPrefix(e, trust.Engine+"=") })
+	if err := spec.applyApplication(cfg, trust); err != nil {
+		return err
+	}
+	client := tls.Client(conn, &tls.Config{
+		MinVersion: tls.VersionTLS12, RootCAs: cmp.Or(spec.applicationRoots, roots), ServerName: cmp.Or(spec.TLSName, host),
+		Time: s.options.Node.Now,
+	})
+	return engine.ExplainHandshake(client.HandshakeContext(ctx), true)
+}
+
+func (s *Set) tryEngine(ctx context.Context, cfg config.Config, u *url.URL, trust *Trust) Trial {
 	conn, err := s.dialClusterEngine(ctx, "tcp", u.Host)
 	if err == nil {
-		_ = conn.Close() // Nothing was written.
+		if trust != nil && u.Scheme == "https" {
+			err = s.verify(ctx, cfg, conn, u.Hostname(), *trust)
+		}
+		_ = conn.Close() // No request was written.
+	}
+	if err == nil {
 		return Trial{}
 	}
 	if reserved, ok := errors.AsType[*reservedError](err); ok {

@@ -51,7 +51,9 @@ func engineSpecs(cfg config.Config, v fsm.View, self peer.ID) (specs []engineSpe
 	for _, ec := range slices.Concat(own, defined) {
 		s := engineSpec{Config: ec, roots: roots}
 		if s.FromCluster || s.Shared {
-			if err := s.applyApplication(cfg, v.For(fsm.OwnerOf(v.Applications(), s.Name))); err != nil {
+			of := v.For(fsm.OwnerOf(v.Applications(), s.Name))
+			trust := Trust{s.Name, fsm.EngineCertificateAuthorities.In(of), fsm.EngineCertificateNames.In(of)}
+			if err := s.applyApplication(cfg, trust); err != nil {
 				return nil, nil, err
 			}
 		}
@@ -69,8 +71,14 @@ func engineSpecs(cfg config.Config, v fsm.View, self peer.ID) (specs []engineSpe
 	return specs, problems, nil
 }
 
-// applyApplication completes an engine that an application defines, from that application's view and the node's configuration.
-func (s *engineSpec) applyApplication(cfg config.Config, v fsm.View) error {
+// Trust has an application's settings for the certificate of one of its engines.
+type Trust struct {
+	Engine             string
+	Authorities, Names []string
+}
+
+// applyApplication completes an engine that an application defines, from that application's settings and the node's configuration.
+func (s *engineSpec) applyApplication(cfg config.Config, trust Trust) error {
 	// An entry without a name is meant for the engines in the configuration, if that has any.
 	var unnamed []string
 	if !cfg.HasEngines() || !s.FromCluster {
@@ -84,13 +92,13 @@ func (s *engineSpec) applyApplication(cfg config.Config, v fsm.View) error {
 	if err != nil {
 		return err
 	}
-	ofApplication, err := engine.ParseTLSNames(fsm.EngineCertificateNames.In(v), []string{s.Name})
+	ofApplication, err := engine.ParseTLSNames(trust.Names, []string{s.Name})
 	if err != nil {
 		return err
 	}
 	s.Process, s.TLSName = processes[s.Name], cmp.Or(ofApplication[s.Name], ofNode[s.Name])
-	if authorities := fsm.EngineCertificateAuthorities.In(v); len(authorities) > 0 {
-		s.applicationRoots, err = engine.ParseAuthorities(authorities)
+	if len(trust.Authorities) > 0 {
+		s.applicationRoots, err = engine.ParseAuthorities(trust.Authorities)
 	}
 	return err
 }

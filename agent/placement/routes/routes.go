@@ -103,6 +103,12 @@ func (t Table) IsSpare(node peer.ID, name string) bool {
 	return t.Has(name) && t.Owner(name).Node() != node
 }
 
+// IsSpareWithTag is like IsSpare, as if only the nodes with a tag were routes. All nodes have the tag "".
+func (t Table) IsSpareWithTag(node peer.ID, name, tag string) bool {
+	best := slices.IndexFunc(t[name], func(r Route) bool { return tag == "" || slices.Contains(r.Node.Tags, tag) })
+	return t.Has(name) && (best < 0 || t[name][best].Node.ID != node)
+}
+
 // Same reports whether two IDs lead to the same engine, whether or not that is shared.
 func (t Table) Same(a, b peer.EngineID) bool {
 	return a == b || a.Name() == b.Name() && t.Has(a.Name())
@@ -149,7 +155,8 @@ func (t Table) Detour(e peer.EngineID, avoided func(peer.ID) bool) *Route {
 	return nil
 }
 
-// AddOthers returns the load of an engine as a node has measured it, plus what reaches the engine through the other nodes.
+// AddOthers returns the load of an engine as a node has measured it, plus what reaches the engine through the other nodes, and
+// the absent sessions.
 func (t Table) AddOthers(node peer.ID, load peer.EngineLoad) peer.EngineLoad {
 	for _, r := range t[load.Name] {
 		if r.Node.ID == node || r.Gone() || r.Load.Sessions == 0 {
@@ -164,7 +171,23 @@ func (t Table) AddOthers(node peer.ID, load peer.EngineLoad) peer.EngineLoad {
 		load.InFlight += r.Load.InFlight
 		load.Documents = slices.Compact(slices.Sorted(slices.Values(slices.Concat(load.Documents, r.Load.Documents))))
 	}
+	load.Sessions += t.Absent(load.Name)
 	return load
+}
+
+// Absent counts the open sessions of a shared engine that no node has, because their node has stopped since their last request.
+func (t Table) Absent(name string) int {
+	if len(t[name]) == 0 {
+		return 0
+	}
+	// The owner opens the new sessions, so its two counts rise together. Those of another node would be of another moment.
+	absent := t[name][0].Load.Traced
+	for _, r := range t[name] {
+		if !r.Gone() {
+			absent -= r.Load.Sessions
+		}
+	}
+	return max(absent, 0)
 }
 
 // addWork adds the requests and new sessions in b to a. It assumes that the requests through two nodes overlap at random.

@@ -279,10 +279,15 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 			return false, command.Failed("see usher node show "+output.NodeName(e.Node),
 				"%s is active: someone else has changed its state", what)
 		}
-		g.Show("%s is draining: %s, %s", what, leftText(e.Sessions, e.Runs), output.Duration(c.Now().Sub(began)))
+		left := leftText(e.Sessions, e.Runs)
+		if e.AbsentSessions > 0 {
+			left += fmt.Sprintf(" (%d idle since their node stopped)", e.AbsentSessions)
+		}
+		g.Show("%s is draining: %s, %s", what, left, output.Duration(c.Now().Sub(began)))
 		polls++
 		overdue := deadline > 0 && c.Now().Sub(began) >= deadline
-		over := e.Sessions == 0 && (len(e.Runs) == 0 || overdue) && polls >= settledPolls
+		isEmpty := e.Sessions == 0 && len(e.Runs) == 0 || overdue && e.Sessions == e.AbsentSessions
+		over := isEmpty && polls >= settledPolls
 		if overdue && !over {
 			return false, endSessions(c, e.ID)
 		}
@@ -293,6 +298,11 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 			"usher node activate "+output.NodeName(e.Node)+" --engine "+e.Name+" cancels it")
 	}
 	return c.Print(e, func(o *output.Printer) {
+		if e.AbsentSessions > 0 {
+			o.Line("%s has reached its deadline with %s left, idle since their node stopped; their users return to it until you stop it",
+				what, output.Plural(e.AbsentSessions, "session"))
+			return
+		}
 		o.Line("%s is drained after %s: no session is left", what, output.Duration(c.Now().Sub(began).Round(time.Second)))
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -354,18 +355,31 @@ func nodeRemove(c *command.Call) error {
 	}
 	return c.Print(n, func(o *output.Printer) {
 		o.Line("%s (%s) is removed", n.Name, string(n.ID))
-		o.Line("its sessions are lost: their users get new ones on other nodes with their next request")
+		if len(n.Forwards) > 0 {
+			o.Line("the users of %s keep their servers, if another node reaches these", strings.Join(n.Forwards, ", "))
+		}
+		if !onlyForwards(n) {
+			o.Line("its sessions are lost: their users get new ones on other nodes with their next request")
+		}
 		o.Line("if the machine has a --cluster-secret-file, it can join again as a new node until you change that secret")
 		o.Line("next: the node can never return with this identity; to reuse the machine, run usher leave --purge on it, then usher " +
 			"join with a new join token")
 	})
 }
 
+// onlyForwards reports whether all engines of a node are servers without an agent.
+func onlyForwards(n api.Node) bool {
+	return len(n.Forwards) > 0 && !slices.ContainsFunc(n.Engines, func(e api.Engine) bool { return !e.Shared })
+}
+
 // removalQuestion returns the confirmation question for removing a node, which states the consequences.
 func removalQuestion(n api.Node, force bool) string {
 	what := "its sessions are already lost"
 	if n.Status == peer.StatusAlive {
-		what = "its " + output.Plural(n.Load.Sessions, "session") + " will end, its agent will stop"
+		what = "its " + output.Plural(n.OwnSessions(), "session") + " will end, its agent will stop"
+	}
+	if onlyForwards(n) && n.OwnSessions() == 0 {
+		what = "the connections through it will close"
 	}
 	q := fmt.Sprintf("remove node %s (%s, %s) from the cluster permanently: %s, and it can never return with this identity", n.Name,
 		n.ID.Short(), n.Status, what)

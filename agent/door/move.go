@@ -35,7 +35,7 @@ func (d *Door) prepareMove(id session.ID) (*session.Session, session.Claim, erro
 	}
 	if keyed {
 		return nil, session.Claim{}, notMoved("the session belongs to a client without cookies, whose key stays with %s: "+
-			"drain that engine instead", d.cfg.Directory().EngineName(r.Engine.ID))
+			"drain that engine with --deadline instead", d.cfg.Directory().EngineName(r.Engine.ID))
 	}
 	return r, c, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -37,6 +38,7 @@ func TestServersWithoutAnAgentAreManagedByTheirNames(t *testing.T) {
 	} {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.fill()
+		server.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.FeatureLevel})
 		shared := api.Engine{ID: id, Name: "far-2", Node: ref(id1, "bi-1"), Shared: true, Weight: 7}
 		shared.State, shared.Sessions, shared.AbsentSessions = peer.StateDraining, 2, 2
 		server.on("POST /v1/engines/"+string(id)+"/drain", shared)

@@ -51,12 +51,12 @@ func TestFailedPartOfADomainSaysWhatExistsAndHowToContinue(t *testing.T) {
 
 func TestAppsOfAnEarlierClusterAreSetAsideBeforeTheEngineStarts(t *testing.T) {
 	const join, ranApps = "join --start --apps 10.0.0.1", "engines: ['apps=http://127.0.0.1:3900']"
-	library := api.Library{Row: api.Row{Created: 7}, At: time.Unix(1e9, 0)}
+	library := api.Library{Name: "apps", Row: api.Row{Created: 7}, At: time.Unix(1e9, 0)}
 	marker := func(born time.Time) string { return fmt.Sprintf(`{"id": 7, "born": %d}`, fsm.StampOf(born)) }
 	own, foreign := marker(library.At), marker(library.At.Add(-time.Hour))
 	for name, tt := range map[string]struct {
 		line, file, marker string
-		library            any
+		library            api.Library
 		aside              bool
 	}{
 		"a new cluster":                    {initWithDomain, "", foreign, library, true},
@@ -66,13 +66,13 @@ func TestAppsOfAnEarlierClusterAreSetAsideBeforeTheEngineStarts(t *testing.T) {
 		"a node that begins to run apps":   {"service start --apps", "", foreign, library, true},
 		"a node that rejoins":              {join, "", own, library, false},
 		"a node that has lost its marker":  {"service start --apps", ranApps, "", library, false},
-		"a cluster that has no library":    {join, "", foreign, refused(404, api.CodeNotFound, "no", ""), false},
+		"a cluster that has no library":    {join, "", foreign, api.Library{Name: "other"}, false},
 		"a new node that does not run any": {"join --start 10.0.0.1", "", foreign, library, false},
 	} {
 		p := newPackaged(t, tt.file)
 		p.acceptDomain()
 		p.machine.has = strings.HasPrefix(tt.line, "service")
-		p.agent.on("GET /v1/libraries/apps", tt.library)
+		p.agent.on("GET /v1/libraries", api.List[api.Library]{Items: []api.Library{tt.library}})
 		for _, dir := range []string{".usher", "payroll"} {
 			testkit.OK(t, os.MkdirAll(filepath.Join(p.host.AppsFolder, dir), 0o700))
 		}
@@ -86,4 +86,26 @@ func TestAppsOfAnEarlierClusterAreSetAsideBeforeTheEngineStarts(t *testing.T) {
 			t.Errorf("%s: %s, want the engine to start only after the check", name, p.managed)
 		}
 	}
+}
+
+func TestStartingOverAlsoSetsStoredCopiesAndDataAside(t *testing.T) {
+	p := newPackaged(t, "")
+	p.acceptDomain()
+	data, copies := filepath.Join(filepath.Dir(p.host.AppsFolder), "app-data"), filepath.Join(p.host.AppsState, "app-versions")
+	for dir, entry := range map[string]string{p.host.AppsFolder: "lost+found", data: ".usher", copies: "1-abc-payroll"} {
+		testkit.OK(t, os.MkdirAll(filepath.Join(dir, entry), 0o700))
+	}
+	commandtest.PutFile(t, filepath.Join(data, ".usher", "library"), `{"id": 8}`, 0o600)
+	p.expect(t, initWithDomain, 0, "none is served")
+	for dir, want := range map[string]int{p.host.AppsFolder: 0, data: 1, copies: 1} {
+		if moved, _ := filepath.Glob(dir + ".before-*"); len(moved) != want {
+			t.Errorf("%s was renamed to %v, want %d such folders", dir, moved, want)
+		}
+	}
+}
+
+func TestJoinWarnsIfThePortForHTTPSIsTaken(t *testing.T) {
+	p := newPackaged(t, "")
+	p.busy = ":443"
+	p.expect(t, "join --start --apps 10.0.0.1", 0, "another program listens on :443")
 }

@@ -43,7 +43,7 @@ func newPackaged(t *testing.T, more string) *packaged {
 	p.fakeInitResult(p.dir)
 	p.Vars["USHER_JOIN_TOKEN"] = "ushj_x"
 	p.host.Examiner, p.host.AppsConfig = &fakeExaminer{unit: &doctor.Unit{Load: "loaded"}}, filepath.Join(t.TempDir(), "apps.yaml")
-	p.host.AppsFolder = filepath.Join(t.TempDir(), "apps")
+	p.host.AppsFolder, p.host.AppsState = filepath.Join(t.TempDir(), "apps"), t.TempDir()
 	p.host.Manage = func(_ context.Context, verb, unit string) error {
 		if verb == "is-active" || verb+" "+unit == p.broken {
 			return errors.New("no")

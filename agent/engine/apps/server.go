@@ -90,6 +90,14 @@ const (
 	bookmarksDir = "app-bookmarks" // for Shiny apps that have no replicated data
 )
 
+// StoredFolders returns the folders in a state directory that hold copies of apps, or what a later app of the same name would inherit.
+func StoredFolders(stateDir string) (dirs []string) {
+	for _, name := range []string{versionsDir, bookmarksDir, homesDir, logsDir} {
+		dirs = append(dirs, filepath.Join(stateDir, name))
+	}
+	return dirs
+}
+
 // Open starts a server. The caller must close it.
 func Open(o Options) (*Server, error) {
 	if o.system == nil {

@@ -299,6 +299,12 @@ intranet() {
   on=4 run_command 'usher whoami'
   on=4 run_command 'usher logout'
   guest 1 systemctl kill --kill-whom=main --signal=KILL usher || true # the watchdog may have ended it
+
+  step 'starting over on a machine that has run apps'
+  expect "n3 gives up its node" guest 3 sh -ec 'systemctl stop usher; usher leave --purge --yes'
+  on=3 run_command 'sudo usher init --start --apps --domain corp.internal' 'warning: ... none is served ...'
+  expect "and serves no old app" grep -x 404 <(curl -s -m 60 -o /dev/null -w '%{http_code}' --cacert <(guest 3 usher cluster ca --doors) \
+    --resolve apps.corp.internal:443:10.0.0.3 https://apps.corp.internal/sales/)
 }
 
 # fetch_as USER ARGUMENT... loads a page with that user's cookies.

@@ -52,6 +52,7 @@ type Host struct {
 	Listen     func(network, address string) (net.Listener, error)
 	AppsConfig string // the apps engine's file
 	AppsFolder string // the folder that its service serves
+	AppsState  string // that service's state directory
 }
 
 // NewHost returns a host for the real machine.
@@ -59,6 +60,7 @@ func NewHost(p *command.Program) *Host {
 	return &Host{
 		Program: p, Node: systemNode{version: p.Build.Version, createAsOwner: pki.CreateAsOwner}, Examiner: systemExaminer{},
 		Manage: manageService, Listen: net.Listen, AppsConfig: appsConfig, AppsFolder: filepath.Join(agent.SharedLibraryDir, api.AppsLibrary),
+		AppsState: "/var/lib/usher-apps",
 	}
 }
 

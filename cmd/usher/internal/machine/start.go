@@ -132,23 +132,31 @@ func (s *starter) checkPorts(ctx context.Context) error {
 			{"the admin API", s.cfg.API.Listen, ", or set api.listen in " + s.DefaultConfig},
 		}
 	}
-	if s.domain != nil {
-		ports = append(ports, port{"HTTPS", ":443", ", or omit --domain and set door.https_port"})
+	for _, addr := range []string{":443", ":80"} {
+		if s.domain != nil {
+			ports = append(ports, port{"HTTPS", addr, ", or omit --domain and set door.https_port and door.http_port"})
+		} else if s.isNew && s.withApps && s.isBusy(addr) { // Only the cluster knows whether it needs the port.
+			fmt.Fprintf(s.Stderr, "warning: another program listens on %s, which the door needs by default if the apps have HTTPS\n", addr)
+		}
 	}
 	if s.withApps && s.Manage(ctx, "is-active", appsUnit) != nil {
 		ports = append(ports, port{"the engine for apps", appsListen, ""})
 	}
 	for _, p := range ports {
-		ln, err := s.Listen("tcp", p.addr)
-		if platform.PortBusy(err) {
+		if s.isBusy(p.addr) {
 			return command.Failed("stop the program that is using the port ("+hint.For(s.Facts.Windows).Ports+" shows it)"+p.otherwise,
 				"%s needs %s, which is in use; nothing was changed", p.what, p.addr)
 		}
-		if err == nil { // the agent reports other errors itself
-			_ = ln.Close()
-		}
 	}
 	return nil
+}
+
+func (s *starter) isBusy(addr string) bool {
+	ln, err := s.Listen("tcp", addr)
+	if err == nil { // the agent reports other errors itself
+		_ = ln.Close()
+	}
+	return platform.PortBusy(err)
 }
 
 // run writes the files, starts the services and waits for them.
@@ -271,6 +279,9 @@ func (s *starter) check(ctx context.Context, client *api.Client) (err error) {
 	e, err := client.Engine(ctx, peer.MakeEngineID(s.status.Node.ID, appsEngine))
 	if err == nil && e.Health != peer.Healthy {
 		return fmt.Errorf("the engine for apps is not healthy: %s", e.Error)
+	}
+	if now, err := client.Status(ctx, api.Stale()); err == nil { // The engine may have become healthy just now.
+		s.status.Counts = now.Counts
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 )
@@ -14,9 +15,6 @@ var (
 		`there is no package called \W+([\w.]+)|package \W+([\w.]+)\W+required by .* could not be found|The package "([\w.]+)".* is required`)
 	missingInPython = regexp.MustCompile(`No module named '?([\w.]+)`)
 	missingProgram  = regexp.MustCompile(`exec: "([^"]+)": (executable file not found|stat .*no such file)`)
-
-	// require and suggested packages only warn, and the app continues.
-	warningInR = regexp.MustCompile(`(Warning in|\bIn) (library|require)\(`)
 )
 
 // whatIsMissing names the interpreter or package whose absence has made a trial fail or warn, and says how to get it. It returns "" for
@@ -30,9 +28,11 @@ func whatIsMissing(t api.Trial) string {
 			"/etc/usher-apps.yaml", m[1], how)
 	}
 	const otherwise = ", or ask an administrator to install it on each node"
-	for i, line := range slices.Backward(t.Output) {
-		onlyWarns := slices.ContainsFunc(t.Output[max(i-1, 0):i+1], warningInR.MatchString)
-		if m := missingInR.FindStringSubmatch(line); m != nil && !onlyWarns {
+	for _, line := range lastError(t.Output) {
+		if m := missingInR.FindStringSubmatch(line); m != nil {
+			if m[1] == "renv" { // A lock file cannot provide the tool that installs it.
+				return "R on this node lacks the package renv; ask its administrator to install it"
+			}
 			return "the R package " + m[1] + m[2] + m[3] + " is missing; add it to the app's renv.lock with renv::snapshot()" + otherwise
 		}
 		if m := missingInPython.FindStringSubmatch(line); m != nil {
@@ -40,4 +40,20 @@ func whatIsMissing(t api.Trial) string {
 		}
 	}
 	return ""
+}
+
+// lastError returns the lines that can explain the last error in an app's output. The app has survived what it lacked before that.
+func lastError(output []string) []string {
+	for i, line := range slices.Backward(output) {
+		if !strings.Contains(line, "Error") {
+			continue
+		}
+		message := output[i:min(i+2, len(output))] // R puts a long message on the next line.
+		// R's require only warns, and the app fails when it uses the package.
+		if strings.Contains(strings.Join(message, " "), "could not find function") {
+			return output
+		}
+		return message
+	}
+	return output
 }

@@ -18,6 +18,9 @@ func TestMissingPackageOrInterpreterIsNamed(t *testing.T) {
 		{"", "[1] Error: package ‘zoo’ required by ‘xts’ could not be found", "R package zoo is"},
 		{"", "[1] ModuleNotFoundError: No module named 'sklearn'", "Python module sklearn is"},
 		{"", "[1] In library(package, lib.loc = lib.loc) :\n[1]   there is no package called ‘x’\n[1] Error: no data", ""},
+		{"", "[1] Error in f() : could not find function\n[1] In addition: Warning\n[1] there is no package called ‘x’", "R package x is"},
+		{"", "[1] Error in library(x) : there is no package called ‘x’\n[1] Error: the database is down", ""},
+		{"", "Error in loadNamespace(x) : there is no package called ‘renv’", "lacks the package renv"},
 		{"exit status 1", "[1] SyntaxError: invalid syntax", ""},
 	} {
 		got := whatIsMissing(api.Trial{Detail: tt.detail, Output: strings.Split(tt.output, "\n")})

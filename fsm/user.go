@@ -91,6 +91,9 @@ func (c *PutUser) apply(t *tx) *Error {
 	}
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
 	t.put(tableUsers, &row)
+	if roles != TextKey(SignInRoles).In(viewOf(t.txn)) && len(t.changes) < maxChanges { // The audit log shortens a long setting.
+		t.changes = append(t.changes, Change{Field: "role", After: string(c.Role)})
+	}
 	t.putRoles(roles)
 	return nil
 }

@@ -134,6 +134,9 @@ func userAdd(c *command.Call) error {
 	} else if err != nil {
 		return err
 	}
+	if role == "" && strings.HasPrefix(u.Rule, fsm.LocalRoleKind+":") {
+		c.Warn("%s already has the entry %s; check that this is meant for the new user", grant.SettingRoles, u.Rule)
+	}
 	if len(u.NamedIn) > 0 {
 		c.Warn("the name %s already has access through %s; check that this is meant for the new user", u.Name, strings.Join(u.NamedIn, ", "))
 	}

@@ -261,12 +261,13 @@ intranet() {
   local n
   start_machine 4
   expect "the laptop has only the binary" guest 4 sh -ec 'dpkg-deb -x /root/usher_*.deb /opt; cp /opt/usr/bin/usher /usr/bin'
+  follow start/intranet 'On the nodes' '/^sudo usher /d'
   for n in 1 2; do # An earlier cluster has left an app on these machines.
     mkdir -p "$work/n$n/srv/usher/apps/.usher"
     echo '{"library": "apps", "id": 7, "born": 1}' >"$work/n$n/srv/usher/apps/.usher/library"
     cp -r docs/examples/apps/shiny-r "$work/n$n/srv/usher/apps/payroll"
   done
-  follow start/intranet 'On the nodes'
+  follow start/intranet 'On the nodes' '/^sudo apt /d'
   for n in 1 2; do
     expect "n$n has set the old app aside" guest "$n" sh -c 'test -d /srv/usher/apps.before-*/payroll -a ! -e /srv/usher/apps/payroll'
   done

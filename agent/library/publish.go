@@ -68,7 +68,7 @@ func (l *Libraries) Upload(library uint64, from io.Reader, size int64) (fsm.Cont
 	if _, err := io.CopyBuffer(struct{ io.Writer }{in}, struct{ io.Reader }{from}, make([]byte, readBuffer)); err != nil {
 		return fsm.Content{}, 0, err
 	}
-	r.protect(in.Named())
+	f.Retain(in.Named(), r.protect)
 	id, n, err := in.Finish()
 	return fsm.Content(id), n, err
 }

@@ -305,7 +305,7 @@ func sameContent(file, base folder.File) bool {
 // take returns the copy that an earlier attempt has left, or makes a new one.
 func (w *watcher) take(p *proposal) (folder.File, error) {
 	if old := p.result.taken; old.Path != "" {
-		w.r.protect(old.Content)
+		w.f.Retain(old.Content, w.r.protect)
 		if w.f.Has(old.Content) {
 			return old, nil
 		}

@@ -517,3 +517,15 @@ func TestNewDiskServesEmptyContentForDirectoryPlaceholder(t *testing.T) {
 		t.Errorf("the directory exists: %v, the content exists: %v; want both", b.isFolder("inbox"), b.Has(idOf("")))
 	}
 }
+
+func TestCopyIsNotProtectedInTheMiddleOfASweep(t *testing.T) {
+	b := open(t, t.TempDir())
+	b.put("a.csv", "one")
+	_, err := b.Take(t.Context(), "a.csv", func(content.ID) {
+		if b.sweeping.TryLock() {
+			b.sweeping.Unlock()
+			t.Error("a sweep can run while a copy is being protected, want it to come before or after")
+		}
+	})
+	testkit.OK(t, err)
+}

@@ -217,6 +217,14 @@ func (in *Incoming) release() {
 	in.ended = nil
 }
 
+// Retain calls keep, which must make later sweeps spare the content. It first waits for a sweep in progress, which may have found an
+// earlier copy unneeded, and would remove a new one under the same name.
+func (f *Folder) Retain(id content.ID, keep func(content.ID)) {
+	f.sweeping.RLock()
+	defer f.sweeping.RUnlock()
+	keep(id)
+}
+
 // Keep makes all finished transfers durable. The content then stays until Sweep finds it unneeded. Keep fails with fs.ErrNotExist
 // if any of the given content is missing. revision is the revision of the state that requires the content.
 func (f *Folder) Keep(revision uint64, all ...content.ID) error {

@@ -79,7 +79,7 @@ func (f *Folder) takeCopy(ctx context.Context, name string, keep func(content.ID
 	if !whole || !file.Closed && !f.isConfirmed(file) {
 		return File{}, &fs.PathError{Op: "read", Path: name, Err: content.ErrChanged}
 	}
-	keep(file.Content)
+	f.Retain(file.Content, keep)
 	if _, _, err := in.Finish(); err != nil {
 		return File{}, err
 	}

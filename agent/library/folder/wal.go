@@ -183,7 +183,7 @@ func (f *Folder) takeMerged(ctx context.Context, name string, log *os.File, star
 		Path: name, Content: in.Named(), Size: in.Offset(), Changed: time.Unix(0, max(main.Changed, f.JournalStat(name).Changed)),
 		Executable: main.Executable, Taken: main, Closed: true, merged: &merge{main, end},
 	}
-	keep(file.Content)
+	f.Retain(file.Content, keep)
 	_, _, err = in.Finish()
 	return file, err
 }

@@ -153,7 +153,8 @@ func samples() []Command {
 		&SignOutUser{User: "u"},
 		&ChangePassword{Node: "n", User: "u", Hash: "h", If: 1},
 		&EndPass{Node: "n", User: "u", Pass: 1},
-		&PutUser{User{Name: "n", Groups: []string{"g"}, Hash: "h", By: "b", At: 1}, 2, RoleAuthor},
+		&PutUser{User{Name: "n", Groups: []string{"g"}, Hash: "h", By: "b", At: 1}, 2, ""},
+		&PutUser{User: User{Name: "n"}, Role: RoleAuthor},
 		&RemoveUser{Name: "n", If: 1},
 		&CreateUserToken{
 			UserToken{

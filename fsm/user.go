@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
 // The values of the setting user.source, which says how doors identify users.
@@ -44,7 +46,18 @@ func (v View) Users() []*User { return all[*User](v.txn, tableUsers) }
 type PutUser struct {
 	User User // Meta, By and At are ignored
 	If   Match
+
+	// From feature level 14:
 	Role Role // for the user's entry in sign_in.roles; "" keeps the entry
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (c *PutUser) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, c, "If") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (c *PutUser) CodecDecodeSelf(d *codec.Decoder) {
+	type plain PutUser
+	d.MustDecode((*plain)(c))
 }
 
 func (*PutUser) kind() Kind { return KindPutUser }

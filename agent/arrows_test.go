@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 const module = "github.com/ushercluster/usher/"
@@ -86,6 +87,7 @@ var confined = map[string][]string{
 var nondeterministic = []string{"math/rand", "math/rand/v2", "crypto/rand", "os", "net", "net/http"}
 
 func TestPackagesImportOnlyWhatTheirLayerAllows(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	layer := map[string]int{}
 	for n, names := range layers {
 		for _, name := range names {

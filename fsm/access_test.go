@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // newInitializedReplica returns a cluster at the newest feature level.
@@ -259,6 +261,7 @@ func TestAuditOmitsChangesAndAddressAtOldFeatureLevels(t *testing.T) {
 // The table of join tokens is full, and holds one revoked and one expired token. Below feature level 6, a new token is rejected. From
 // level 6 on, new tokens replace the two unusable ones.
 func TestUnusableJoinTokensDoNotCountTowardTheLimit(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	r := newReplica(t).init()
 	create := func(id string, life time.Duration) *CreateJoinToken {
 		return &CreateJoinToken{ID: id, Hash: make([]byte, 32), Uses: 1, Expires: StampOf(r.now.Add(life))}

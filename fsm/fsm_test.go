@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -132,6 +133,7 @@ func TestRepeatedCommandReturnsItsFirstResult(t *testing.T) {
 }
 
 func TestCommandTooOldToDeduplicateIsRejectedAsExpired(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	r := newReplica(t).init()
 	old := r.item(&SetSetting{Key: "session.scope", Value: "document"})
 	fresh := r.item(&SetSetting{Key: "session.scope", Value: "browser"})
@@ -215,6 +217,7 @@ func TestSnapshotRestoresEverything(t *testing.T) {
 }
 
 func TestDamagedSnapshotChangesNothing(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	r := newReplica(t).init()
 	s, _ := r.f.Snapshot()
 	var b bytes.Buffer
@@ -421,6 +424,7 @@ func TestChainSumIsKnownOnlyForRecentRevisions(t *testing.T) {
 }
 
 func TestIdempotencyKeysAreRememberedLongerThanOtherCommands(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	r := newReplica(t).init()
 	r.upgrade(6)
 	keyed := func(c Command) Item {

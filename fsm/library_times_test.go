@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // touches touches a file in the library whole, and then replaces it on the condition of its first version.
@@ -63,6 +65,7 @@ func (h *history) sizes(path string) []int64 {
 
 // The files a and b get the same contents at the same times, but only a is touched.
 func TestOnlyNewContentDisplacesContent(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	h, rng := newHistory(t, LevelTrees), rand.New(rand.NewPCG(1, 2))
 	size, truth := int64(1), map[Stamp]FileChange{}
 	h.publish(put("a", size), put("b", size))
@@ -134,6 +137,7 @@ func TestOnlyTouchesAreExemptFromConditions(t *testing.T) {
 }
 
 func TestTouchesDoNotCountTowardTheLimitOfChanges(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	h := newHistory(t, LevelTrees)
 	all := func(size int64, at int) (out []FileChange) {
 		for i := range MaxPublished + 1 {

@@ -70,7 +70,7 @@ run() {
     return
   fi
   case $1 in slow) test=TestSlow ;; cluster) test=TestCluster ;; copies) test=TestCopies ;; standby) test=TestStandby ;; seats) test=TestSeats ;; esac
-  "$tmp/sim" -test.run "^$test\$" -test.v -test.parallel 1 -test.timeout "$4" -sim.from "$2" -sim.seeds "$3" -sim.for "$time" -sim.operations "$operations" "${@:5}"
+  USHER_TESTS=cluster,${USHER_TESTS:-} "$tmp/sim" -test.run "^$test\$" -test.v -test.parallel 1 -test.timeout "$4" -sim.from "$2" -sim.seeds "$3" -sim.for "$time" -sim.operations "$operations" "${@:5}"
 }
 
 # chunk KIND FROM COUNT runs the seeds in one process and prints a verdict for each. If the process crashes or hangs,

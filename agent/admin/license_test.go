@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/licenses"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -315,6 +316,7 @@ func TestLicenseCheckIgnoresSessionsThatTakeNoSeats(t *testing.T) {
 }
 
 func TestCheckingAndApplyingALicenseBothReportWhatStopsWorking(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	const has = "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nSESSION_CALS;5\n"
 	for _, tt := range []struct {
 		name, before, text string
@@ -362,6 +364,7 @@ func TestCheckingAndApplyingALicenseBothReportWhatStopsWorking(t *testing.T) {
 
 // The cases include licenses that expire soon. The warning about that begins 30 days before the expiry.
 func TestLicenseWarningAppearsInBothTheStatusAndTheLicenseDetails(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	const nodes = "NUMBER_OF_CLUSTER_NODES;3\n"
 	for _, tt := range []struct {
 		name, text string

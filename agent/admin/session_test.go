@@ -24,6 +24,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	record "github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
@@ -269,6 +270,7 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 
 // The pages must be correct although only a few sessions are fetched from each node.
 func TestSessionsFromAHundredNodesArePagedInOrderWithoutGaps(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for name, tt := range map[string]struct {
 		hanging int
 		ages    bool

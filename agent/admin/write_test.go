@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
@@ -133,6 +134,7 @@ func testEtagInTheBodyWorksInIfMatch(t *testing.T) {
 }
 
 func TestRepeatedWriteWithTheSameIdempotencyKeyReturnsTheFirstResult(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	synctest.Test(t, testRepeatedWriteWithTheSameIdempotencyKeyReturnsTheFirstResult)
 }
 

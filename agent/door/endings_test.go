@@ -17,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -78,6 +79,7 @@ func (s *testCluster) openAt(b *browser, at, owner *node) {
 }
 
 func TestEveryEndedConnectionIsRecordedWithItsReason(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	type scene struct {
 		*testCluster
 		at, owner *node
@@ -228,6 +230,7 @@ func TestEndingsAreCountedButRecordedOnlyOncePerPage(t *testing.T) {
 }
 
 func TestNewerTokenOfTheSessionExtendsItsStreams(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for _, c := range []struct {
 		name, token string
 		ownSession  bool
@@ -271,6 +274,7 @@ func TestNewerTokenOfTheSessionExtendsItsStreams(t *testing.T) {
 
 // A server that shuts down gracefully closes its port first.
 func TestEngineThatStopsListeningKeepsItsOpenConnections(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for _, sameNode := range []bool{false, true} {
 		bubble(t, 2, func(s *testCluster) {
 			b, owner := s.bound()

@@ -14,6 +14,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/wire/trunk"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -69,6 +70,7 @@ func TestBurstOfWebSocketsUsesSeparateConnectionsInsteadOfTrunk(t *testing.T) {
 }
 
 func TestOnlySmallRequestsSkipTheDialQueueDuringWebSocketBurst(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for name, test := range map[string]struct {
 		method             string
 		size               int

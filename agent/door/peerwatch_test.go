@@ -12,6 +12,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -61,6 +62,7 @@ func TestSessionLeavesIsolatedOwnerBeforeGossipReportsFailure(t *testing.T) {
 // A door that is cut off has no witnesses (other agents that probe a silent node for it), so it considers all nodes reachable until
 // gossip decides. A new user must not wait for one remote engine after another.
 func TestIsolatedDoorPlacesNewUsersLocally(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	// Without idle connections, the dial times out. With them, the request is sent and no error ever follows.
 	for _, idle := range []int{0, 8} {
 		bubble(t, 12, func(s *testCluster) {

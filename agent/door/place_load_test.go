@@ -53,6 +53,7 @@ func checkThirds(t *testing.T, what string, got map[string]int, users int) {
 }
 
 func TestBurstOfNewUsersIsSpreadEvenly(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	cases := []struct {
 		name        string
 		delay, work time.Duration
@@ -102,6 +103,7 @@ func TestLoadReportDuringBurstDoesNotSkewPlacement(t *testing.T) {
 
 // Under steady load through one door, the local engine gets a third of the sessions, like the other two.
 func TestLocalEngineGetsEqualShareUnderLoad(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	intervals := []time.Duration{50 * time.Millisecond, 10 * time.Millisecond, 300 * time.Millisecond}
 	for _, every := range testtier.Size(intervals[:1], intervals) {
 		t.Run(fmt.Sprint(every), func(t *testing.T) {
@@ -238,6 +240,7 @@ func pacedEngine(w http.ResponseWriter, r *http.Request) {
 
 // TestBusyTimeCountsOnlyWaitingForEngine checks the busy time that each kind of traffic causes, on every path to the engine.
 func TestBusyTimeCountsOnlyWaitingForEngine(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	eachSecond := func(f func()) {
 		for range 60 {
 			time.Sleep(600 * time.Millisecond)

@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -366,6 +367,7 @@ func TestEndlessResponsesEndWithSessionOrShutdown(t *testing.T) {
 
 // A response in progress may finish after its session is closed, and other sessions are unaffected.
 func TestResponseFinishesAfterItsSessionCloses(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		id := owner.door.Sessions(nil)[0].ID
 		var other *browser

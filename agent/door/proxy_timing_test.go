@@ -175,6 +175,7 @@ func timedUploads() []timedExchange {
 }
 
 func TestFastSlowAndGzipPathsDeliverSameBytesWithSameTiming(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	exchanges := slices.Concat(timedResponses(), timedUploads())
 	for _, protocol := range []string{"HTTP1", "HTTP2"} {
 		for at, door := range []string{"second door", "owner"} {
@@ -423,6 +424,7 @@ func TestEngineMayDelayReadingTheBody(t *testing.T) {
 }
 
 func TestClientThatStopsReadingAfterPauseIsDisconnected(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		ended := make(chan time.Time, 1)
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {

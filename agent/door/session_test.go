@@ -310,6 +310,7 @@ func TestDoorIsNotReadyWithoutKeysOrDirectory(t *testing.T) {
 }
 
 func TestSessionEndsAtIdleTimeoutAndMaxLife(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	bubble(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout, c.Session.MaxLife = 10*time.Minute, time.Hour })
 		b, owner := s.bound()
@@ -565,6 +566,7 @@ func TestClientKeyKeepsSessionWithoutCookies(t *testing.T) {
 func root(int) string { return "/" }
 
 func TestReportedLoadMatchesSessionTableDuringConcurrentRequests(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	bubble(t, 3, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout = 5 * time.Minute })
 		for _, nd := range s.nodes {

@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -401,6 +402,7 @@ func TestSignOutCanBeRetriedIfDoorLacksKeys(t *testing.T) {
 // TestSecondaryHostRechecksWithTheProvider checks that the first page after an hour is rechecked with the provider, and that users
 // continue while it is unreachable.
 func TestSecondaryHostRechecksWithTheProvider(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	hostsBubble(t, func(s *signInCluster) {
 		v := s.multiHostBrowser()
 		defer v.leave()

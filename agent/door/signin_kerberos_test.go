@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
@@ -59,6 +60,7 @@ func (b *browser) sendTicket(at *node, form, ticket string, fields ...string) an
 // TestKerberosTicketSignsInWithoutPrompt checks that a user with a ticket is signed in without a prompt at any door and reaches the
 // requested page.
 func TestKerberosTicketSignsInWithoutPrompt(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	ticketBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		b := s.browser()
 		defer b.closeConnections()

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
 
@@ -387,6 +388,7 @@ func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
 // TestSecondaryHostUsesSignInHostsPasswordForm checks that users of a secondary host enter their password on the sign-in host, and
 // are rechecked without going there.
 func TestSecondaryHostUsesSignInHostsPasswordForm(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		s.change(func(c *Settings) {
 			own := *c.SignIn

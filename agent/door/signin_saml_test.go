@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/saml"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
 
@@ -96,6 +97,7 @@ func (s *samlCluster) follow(b *browser, at *node, a answer) answer {
 // TestSAMLSignInWorksAcrossDoors sends each step to a different door. The groups come from the SAML response, and a recheck an hour
 // later keeps the sign-in's ID.
 func TestSAMLSignInWorksAcrossDoors(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	samlBubble(t, 3, func(s *samlCluster) {
 		b := s.browser()
 		defer b.closeConnections()

@@ -617,6 +617,7 @@ func TestCookieWithRetiredKeyGets401AndWithNewerKeyGets503(t *testing.T) {
 // TestOnlyPageLoadsAreRecheckedWithProvider checks that after an hour, only page loads are rechecked with the provider. While it is
 // unreachable, the user continues until the cookie expires.
 func TestOnlyPageLoadsAreRecheckedWithProvider(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	signInBubble(t, 2, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			short := *c.SignIn

@@ -97,6 +97,7 @@ func TestOnlyBlocksThatThePreviousVersionLacksAreFetched(t *testing.T) {
 
 // The second site's replicas miss two versions. Its gateway fetches the current one and the past one, a block of each.
 func TestReturningSiteFetchesOnlyChangedBlocks(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		all, crossed := startSites(c, "abb", 0, 0)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/doclock"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -186,6 +187,7 @@ func TestOnlyARunningAppsDeletionsNeedNoConfirmation(t *testing.T) {
 }
 
 func TestOpenWALDatabaseIsPublishedAndItsLeftoverLogIsNoConflict(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	read := func(name string) string {
 		b, err := os.ReadFile("folder/testdata/wal/" + name)
 		testkit.OK(t, err)

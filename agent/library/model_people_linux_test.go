@@ -75,6 +75,7 @@ func isRetried(err error) bool {
 //   - whatever else the folder held when the program ended is at a place that the run's output names;
 //   - no program that has succeeded is retried.
 func TestRunsBesideAPersonLoseNothingThatOneDirectoryKeeps(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for _, mode := range []string{fsm.ModePublish, fsm.ModeFolder} {
 		for seed := range uint64(testtier.Size(2, 40)) {
 			t.Run(fmt.Sprint(mode, "/", seed), func(t *testing.T) {

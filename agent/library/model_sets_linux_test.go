@@ -41,6 +41,7 @@ func TestRandomReplacementsOfADataSetAreWhole(t *testing.T) {
 
 // These rounds do not depend on a seed, so that the default tier always has them.
 func TestDataSetStaysWhole(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for name, test := range map[string]struct {
 		shared bool
 		round  setRound

@@ -10,12 +10,14 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // The second node has no room for the text "too large". Whatever the history then forgets, it must not install a part of what is tied to
 // that file.
 func TestPublicationsThatShareFilesAreInstalledTogether(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for name, test := range map[string]struct {
 		later   [][]string
 		cleaned bool

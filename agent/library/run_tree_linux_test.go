@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -168,6 +169,7 @@ func TestTaskThatWritesNothingLeavesPeoplesFilesAlone(t *testing.T) {
 }
 
 func TestDataSetNamedLikeLogsIsNotDoubled(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	inBubble(t, func(t *testing.T) {
 		old := map[string]string{}
 		for i := range 25 {

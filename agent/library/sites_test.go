@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -77,6 +78,7 @@ func startSites(c *cluster, layout string, rtt, perByte time.Duration) (all []*m
 }
 
 func TestFilesAreTransferredToEachOtherSiteOnlyOnce(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	large, small := strings.Repeat("l", smallFile+1), strings.Repeat("s", smallFile/4)
 	size := float64(len(large) + 2*len(small))
 	has := func(m *machine, path string) bool { _, err := os.Stat(filepath.Join(m.dir, path)); return err == nil }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -129,6 +130,7 @@ func withHeldBackDeletions(t *testing.T, test func(t *testing.T, a, b *machine))
 }
 
 func TestSavesSurviveIfAnotherNodeDeletesOrRenamesHeldBackFiles(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	withHeldBackDeletions(t, func(_ *testing.T, a, b *machine) {
 		a.write("d/kept.csv", "edited")
 		a.write("d/new.csv", "saved")
@@ -147,6 +149,7 @@ func TestSavesSurviveIfAnotherNodeDeletesOrRenamesHeldBackFiles(t *testing.T) {
 }
 
 func TestRetryWaitsOnlyForDeletionsSinceTheFailedAttemptBegan(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for ago, fails := range map[time.Duration]bool{time.Second: false, 2 * time.Minute: true} {
 		withHeldBackDeletions(t, func(t *testing.T, a, _ *machine) {
 			failed := &fsm.Occurrence{Task: "t", Node: idOfNode(1), State: fsm.OccurrenceFailed, Started: fsm.StampOf(time.Now().Add(-ago))}

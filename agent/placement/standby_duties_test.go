@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -107,6 +108,7 @@ func (n *EngineNode) set(lost bool, broken Duty) {
 
 // Each history is played twice: with the standbys, and with only the nodes that were active at first.
 func TestClusterWithStandbysServesNoLessThanWithout(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	duties := []Duty{{Application: "x"}, {Application: "y"}, {Application: "z"}, {Tag: "t"}}
 	for seed := range uint64(3000) {
 		rng := rand.New(rand.NewPCG(95, seed))

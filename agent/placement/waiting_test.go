@@ -189,6 +189,7 @@ func (s *workloadRun) leastConnections() *modelEngine {
 // The test compares the 95th and 99th percentiles of waits over a range of costs, speeds and session lengths. A limit of 1.1 marks
 // workloads in which even a balancer that knows everything gains little.
 func TestWaitsAreAtMostTenPercentLongerThanWithLeastConnections(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	equal := func(w *workload) { w.speeds = []float64{1, 1, 1, 1} }
 	socket := func(w *workload) { w.websocket = true }
 	eight := func(w *workload) { w.workers, w.utilization = 8, 0.85 }

@@ -183,6 +183,7 @@ func (w *fakeAgent) checkAgainstFreshStart(running *Projection) {
 // This test applies random sequences of changes to a running agent, and compares its configuration with that of an agent that is
 // newly started from the same state. A difference means that a cache has missed a change of one of its inputs.
 func TestRunningAgentHasTheSameConfigurationAsANewlyStartedOne(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for seed := range uint64(testtier.Size(4, 20)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			w := newFakeAgent(t, seed)

@@ -300,6 +300,7 @@ func compareWithOracle(t *testing.T, zone *time.Location, begin, end time.Time) 
 }
 
 func TestCronDueTimesMatchBruteForceSearch(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	all := []string{
 		"UTC", "Europe/Berlin", "Europe/London", "America/New_York", "America/Sao_Paulo", "Asia/Kolkata",
 		"Australia/Lord_Howe", // shifts its clocks by half an hour

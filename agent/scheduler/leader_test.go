@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -490,6 +491,7 @@ func (o *outage) String() string {
 // TestMissedAndOverlapPoliciesAfterOutage runs an hourly task that takes 40 or 150 minutes on a cluster that loses its quorum after
 // 90 minutes. testdata/outages.txt has the expected outcome of each due time.
 func TestMissedAndOverlapPoliciesAfterOutage(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	var out strings.Builder
 	for _, takes := range []time.Duration{40 * time.Minute, 150 * time.Minute} {
 		for _, away := range []time.Duration{time.Minute, 10 * time.Minute, time.Hour, 8 * time.Hour, 48 * time.Hour} {

@@ -73,6 +73,7 @@ func TestRunSurvivesAMinuteWithoutAQuorum(t *testing.T) {
 
 // The cluster always has a quorum without the worker here, so any other belief is wrong, as after an unnoticed change of voters.
 func TestNoRunOverlapsItselfWhateverNodesBelieveAboutTheQuorum(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for seed := range testtier.Size[uint64](10, 300) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T) { simulateLeases(t, seed) })

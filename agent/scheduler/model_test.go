@@ -267,6 +267,7 @@ func (m *model) restore() {
 // TestNoPlannedCommandIsRejectedInRandomSimulation simulates random tasks, operators and workers. No planned command may be rejected, and
 // all runs must eventually end.
 func TestNoPlannedCommandIsRejectedInRandomSimulation(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for seed := range testtier.Size[uint64](4, 40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/scripts/kit/prose"
 )
@@ -160,6 +161,7 @@ func (p checker) message(body string) (n int, problems []string) {
 }
 
 func TestCommandsInPagesAndMessagesParse(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	p := newChecker(t)
 	for kind, c := range map[string]struct {
 		texts []prose.Text

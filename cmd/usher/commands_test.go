@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -26,6 +27,7 @@ func runCommand(t *testing.T, f *fixture, api *fakeAPI, args ...string) string {
 }
 
 func TestEveryAPICommandSendsExpectedRequestsAndPrintsTheResult(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	imports := filepath.Join(t.TempDir(), "settings.yaml")
 	testkit.OK(t, os.WriteFile(imports, []byte("settings:\n  log.level: debug\n  engine.max_sessions: 12\n  door.show_node: yes\n"), 0o600))
 	tests := append(commandLines(imports), licenseLines()...)
@@ -300,6 +302,7 @@ type errorCase struct {
 }
 
 func TestFailedCommandsPrintTheReasonAndANextStep(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for _, tt := range slices.Concat(apiErrors(), commandErrors(), licenseErrors(), fileErrors()) {
 		t.Run(tt.name, func(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)

@@ -22,6 +22,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -481,6 +482,7 @@ func TestPutWithDeleteFailsIfAnotherUploadLeavesAMix(t *testing.T) {
 }
 
 func TestPutOfTooManyChangesRequiresTheInPartsFlag(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	have := map[string]string{}
 	for i := range fsm.MaxPublished {
 		have[fmt.Sprintf("%d.log", i)] = ""

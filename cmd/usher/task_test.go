@@ -90,6 +90,7 @@ func TestTaskAddWarnsOfAReloadWithoutAnEngine(t *testing.T) {
 }
 
 func TestTaskImportChecksTheTaskLimitInAdvance(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	testtier.SkipUnderRace(t, "it parses 10,000 tasks twice, on one goroutine")
 	all := taskspec.File{Tasks: map[string]api.TaskSpec{}}
 	for i := range fsm.MaxTasks {

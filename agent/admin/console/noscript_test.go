@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -32,6 +33,7 @@ type queuedRequest struct{ method, address, form, from string }
 // TestEveryPageAndFormWorksWithoutJavaScript follows every link from the home page and submits every form with its default values.
 // That must reach every page and every change.
 func TestEveryPageAndFormWorksWithoutJavaScript(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	found, want := map[string]bool{}, slices.Concat(slices.Collect(maps.Keys(pages())), slices.Collect(maps.Keys(changes())))
 	for _, cluster := range []fakeAPI{testCluster(), pausedCluster()} {
 		b := &plainBrowser{t: t, all: http.NewServeMux(), been: map[string]bool{}, found: found}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // The API must see the same credentials as if the browser had called it directly.
@@ -124,6 +125,7 @@ func TestAnonymousUserIsRedirectedToSignInAndBack(t *testing.T) {
 
 // No string in an API response may add elements or attributes to a page.
 func FuzzTextsStayTexts(f *testing.F) {
+	testtier.Cluster(f, "takes more than a second")
 	for _, text := range []string{
 		`<img src=x onerror=alert(1)>`, `"><script>alert(1)</script>`, `' onmouseover='alert(1)`, `</svg></title></style>`,
 		`javascript:alert(1)`, `{{.}}`, "\x00<b>", `&lt;b&gt;`, `-->`, `../..`,

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // An account says how an operator learns of a problem. The two tables below name, for every check of usher doctor and every
@@ -125,11 +126,13 @@ var errorAccounts = map[string]account{
 }
 
 func TestEveryDoctorCheckHasAWarningOrReason(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	s := readSources(t)
 	s.verify(t, "checkAccounts", checkAccounts, s.checks)
 }
 
 func TestEveryLoggedErrorHasAWarningOrReason(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	s := readSources(t)
 	s.verify(t, "errorAccounts", errorAccounts, s.errors)
 }

@@ -1,7 +1,7 @@
 // Package testtier selects the tests that go test runs by default and those that it runs on request.
 //
-// A test in the default tier needs only Go, takes a few seconds at most, and asserts nothing about real time. Any other
-// test begins with a call of Cluster, Slow or E2E, and runs only if the environment variable USHER_TESTS names its tier:
+// A test in the default tier needs only Go, takes at most a second unless it guards a promise, and asserts nothing about real time.
+// Any other test begins with a call of Cluster, Slow or E2E, and runs only if the environment variable USHER_TESTS names its tier:
 //
 //	USHER_TESTS=slow,e2e go test ./...
 //
@@ -9,6 +9,7 @@
 package testtier
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"strings"
@@ -28,13 +29,21 @@ const (
 // suit the default tier, but for which that tier has no time left. why says what it costs.
 func Cluster(t testing.TB, why string) {
 	t.Helper()
-	require(t, cluster, why)
+	if !HasCluster() {
+		require(t, cluster, why)
+	}
+}
+
+func isSet(name string) bool {
+	f := flag.Lookup(name)
+	return f != nil && f.Value.String() != f.DefValue
 }
 
 // HasCluster reports whether the cluster tier is selected. Use it in TestMain, or to run more seeds in CI.
+// The flags -update and -fuzz select it too, so that they skip no golden file or target.
 func HasCluster() bool {
 	ok, _ := selected(os.Getenv(Variable), cluster) // Cluster reports a mistyped variable.
-	return ok
+	return ok || isSet("update") || isSet("test.fuzz")
 }
 
 // Slow skips the test unless the slow tier is selected. why says what takes so long.

@@ -263,6 +263,7 @@ func TestSecondRankedVoterWaitsForTheFirst(t *testing.T) {
 
 // TestCrashElectionsAreRateLimited runs five nodes under load. Two of them are repeatedly made leader and crash each time.
 func TestCrashElectionsAreRateLimited(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()
@@ -511,6 +512,7 @@ func TestReelectedLeaderIsNotReportedAsCrashed(t *testing.T) {
 
 // TestWritesSurviveCrashOfEveryNewLeader runs five nodes under load and kills each leader as soon as it is elected.
 func TestWritesSurviveCrashOfEveryNewLeader(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()

@@ -17,6 +17,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -335,6 +336,7 @@ func TestSnapshotIsRequestedWhenLogExceedsItsBudget(t *testing.T) {
 // TestLogSizeStaysBoundedUnderContinuousWrites checks that no node's log keeps growing under continuous writes, and that a follower
 // that was down can still catch up.
 func TestLogSizeStaysBoundedUnderContinuousWrites(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -65,6 +66,7 @@ func stall(members ...*member) {
 
 // A node with a fixed timeout behaves like one of an older version.
 func TestSilentLeaderIsReplacedQuicklyInHealthyCluster(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for fixed, most := range []time.Duration{2 * DefaultElection, 5 * DefaultElection, 5 * DefaultElection} {
 		synctest.Test(t, func(t *testing.T) {
 			c, _ := settled(t, 3)

@@ -7,12 +7,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // TestDemoteAndRemoveKeepAWorkingLeader tests Demote and Remove with one, two and three voters.
 func TestDemoteAndRemoveKeepAWorkingLeader(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	type way = func(*Store, peer.ID) error
 	ways := map[string]way{
 		"demote": func(s *Store, id peer.ID) error { return s.Demote(s.life, id) },

@@ -16,6 +16,7 @@ import (
 // TestFollowerCatchesUpQuicklyAfterPartition partitions a follower during writes. It must have all of them two seconds after the
 // partition heals, however long it lasted and whichever node is leader.
 func TestFollowerCatchesUpQuicklyAfterPartition(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	every := testtier.Size(time.Second, 100*time.Millisecond)
 	for _, c := range []struct {
 		name  string

@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -83,6 +84,7 @@ func TestReportsThatAffectPlacementTakeEffectSoonerThanOthers(t *testing.T) {
 
 // The budget holds even with the largest reports every second.
 func TestGossipTrafficStaysWithinBudget(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	bubble(t, 12, func(t *testing.T, c *cluster) {
 		c.settle()
 		sum := func(nd *node) int { return value(t, nd.m.metrics.packetBytes.WithLabelValues(directionOut)) }

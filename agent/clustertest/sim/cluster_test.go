@@ -20,6 +20,7 @@ import (
 // TestCluster breaks whole clusters: agents with their gossip, doors, engines, scheduler
 // and files. A crash here is that of a process; what it has written is on the disk.
 func TestCluster(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	t.Parallel()
 	seeds(t, testtier.Size(1, 10), func(t *testing.T, seed uint64) {
 		f := newClusterRun(t, seed)

@@ -20,6 +20,7 @@ import (
 // TestCopies reverts machines to older images and starts clones of them. An operator then follows the agents' advice, which must lead
 // to a whole cluster that still has a change from after the images were taken.
 func TestCopies(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	t.Parallel()
 	seeds(t, testtier.Size(4, 64), func(t *testing.T, seed uint64) {
 		r := &copiesRun{journal: newJournal(t, seed, "copies"), t: t, rng: randomFor(seed, "copies"), exits: map[*clustertest.Node]error{}}

@@ -32,6 +32,7 @@ const (
 // TestSeats takes and releases seats while three stores suffer faults, licenses change and months pass. The license is never
 // exceeded, no seat leaks, and every granted seat is honored.
 func TestSeats(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	// Collect garbage less often, because the heap holds three states with their histories, and little of it is garbage.
 	before := debug.SetGCPercent(400)
 	t.Cleanup(func() { debug.SetGCPercent(before) })

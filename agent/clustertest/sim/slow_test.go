@@ -14,6 +14,7 @@ import (
 
 // TestSlow stalls all nodes for minutes, as an overcommitted host does, and checks progress in addition to the guarantees of TestRaft.
 func TestSlow(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	t.Parallel()
 	seeds(t, testtier.Size(4, 100), func(t *testing.T, seed uint64) {
 		r := newRaftRun(t, seed, "slow")

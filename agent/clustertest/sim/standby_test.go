@@ -16,6 +16,7 @@ import (
 
 // TestStandby kills engines, but not their agents, in a cluster whose license allows fewer nodes than it has.
 func TestStandby(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	t.Parallel()
 	seeds(t, testtier.Size(1, 20), func(t *testing.T, seed uint64) {
 		r := &standbyRun{journal: newJournal(t, seed, "standby"), t: t, limit: 1 + int(seed%2), engines: map[*clustertest.Node]*engine{}}

@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/library/content"
 	onDisk "github.com/ushercluster/usher/agent/library/folder"
@@ -87,6 +88,7 @@ func TestAppFindsTheOnlyNodeOnWhichItStarts(t *testing.T) {
 }
 
 func TestAppLeavesAHomeWhoseEngineIsDown(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	forSeeds(t, 2, 10, func(t *testing.T, r *rand.Rand) {
 		synctest.Test(t, func(t *testing.T) {
 			d := newDataModel(t, r)

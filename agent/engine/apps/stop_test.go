@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	meter "github.com/ushercluster/usher/agent/engine/process"
 )
 
@@ -117,6 +118,7 @@ func TestStopOfABusyProcessIsReported(t *testing.T) {
 }
 
 func TestProcessThatWorksIsNotUnused(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for name, test := range map[string]struct {
 		settings string
 		work     func(w *testServer)

@@ -22,6 +22,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -246,6 +247,7 @@ func TestCountersRecordRecentReloadAttempts(t *testing.T) {
 
 // Queries see all of one version or all of another, while reloads swap them.
 func TestReloadIsAtomic(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	version := func(n int) string {
 		return "k,v\n" + strings.Repeat(fmt.Sprintf("k%d,%d\n", n, n), 500*n)
 	}

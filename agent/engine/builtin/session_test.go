@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // browser is a client with a cookie and a WebSocket.
@@ -188,6 +189,7 @@ func TestOpenWebSocketKeepsSessionAlive(t *testing.T) {
 }
 
 func TestNumberOfSessionsIsLimited(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	s, _ := newServer(t, nil, nil)
 	for range maxSessions + 50 {
 		get(s, "/")

@@ -51,6 +51,7 @@ func blocksOf(text string) content.Blocks {
 // The test stops the folder at each step of a block transfer and of the installation. A power failure also damages the partial file and
 // the list of hashes, which are not synced. The default tier combines each step with one state of the previous version, in turn.
 func TestBlockTransferSurvivesKillsAndPowerFailures(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	old, next, damaged := blockText("ab"), blockText("ax"), blockText("?b")
 	base, list := idOf(old), blocksOf(next)
 	file := File{Path: "file", Revision: 2, Content: list.ID(), Size: int64(len(next)), Changed: when}
@@ -136,6 +137,7 @@ func TestBlockHashesAreSweptWithTheirVersion(t *testing.T) {
 }
 
 func TestCopyOfChangedFileIsNamedByItsOwnBytes(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	old := blockText("ab")
 	lastByte := old[:2*content.BlockSize-1] + "x" + old[2*content.BlockSize:]
 	for name, tt := range map[string]struct {

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/wire/proxyproto"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -156,6 +157,7 @@ func TestBurstBeyondSpareConnectionsIsServed(t *testing.T) {
 }
 
 func TestSpareConnectionsGrowInBurstAndShrinkAfterward(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	inDMZ(t, func(z *dmz) {
 		z.door(1, secret)
 		z.door(2, secret)

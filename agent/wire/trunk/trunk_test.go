@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/nettest"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -313,6 +314,7 @@ func TestShutdownDoesNotWaitForIdleTrunk(t *testing.T) {
 }
 
 func TestTrunkEndsIfTooMuchUnsentDataIsQueued(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	withTrunk(t, func(t *testing.T, e *trunkPair, w *network) {
 		w.Cut(w.a, w.b)
 		body := make([]byte, window)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
@@ -65,6 +66,7 @@ func TestIndexListsEveryDecisionRecordWithItsTitle(t *testing.T) {
 
 // A name such as door.listen that begins like a setting or a key of usher.yaml must be one.
 func TestNamedSettingsAndKeysExist(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	known, groups := map[string]bool{}, map[string]bool{}
 	add := func(key string) {
 		group, _, _ := strings.Cut(key, ".")
@@ -170,6 +172,7 @@ func TestLinksResolveAndEveryPictureIsUsed(t *testing.T) {
 
 // Messages, comments, scripts, units and rules cite the manual by paths from the root of the tree, with an optional anchor.
 func TestCitedPagesExist(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	address := regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
 	for _, text := range prose.Files(t, root, `\.(go|sh|md)$`) {
 		for _, m := range address.FindAllStringSubmatch(text.Body, -1) {

@@ -16,9 +16,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 func TestRecorderKeepsAllConcurrentOperations(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	path := filepath.Join(t.TempDir(), "history.jsonl")
 	r, err := Open(path, time.Now())
 	testkit.OK(t, err)

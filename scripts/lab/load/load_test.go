@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
@@ -142,7 +143,10 @@ func TestLoadOnCorrectClusterPassesAllChecks(t *testing.T) {
 
 // A node is killed while the clients work. The requests that fail there must be recorded without counting as violations, and the node's
 // sessions must move to other nodes.
-func TestClientsFailOverFromKilledNode(t *testing.T) { synctest.Test(t, testClientsFailOver) }
+func TestClientsFailOverFromKilledNode(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
+	synctest.Test(t, testClientsFailOver)
+}
 
 func testClientsFailOver(t *testing.T) {
 	c := newCluster(t, 3)
@@ -187,6 +191,7 @@ func testClientsFailOver(t *testing.T) {
 }
 
 func TestChecksDetectBugsSeededInFakeCluster(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	for _, tc := range []struct {
 		name    string
 		seed    func(*fakeCluster)

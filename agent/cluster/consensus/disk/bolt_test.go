@@ -20,11 +20,13 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // TestCorruptBoltFileIsRejectedOrHarmless corrupts both bbolt files in many ways. Each corruption must either hit unused space and
 // have no effect, or cause a *DamageError that names the file. A panic in one of bbolt's goroutines would crash the test.
 func TestCorruptBoltFileIsRejectedOrHarmless(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
 	whole := written(t)
 	random := rand.New(rand.NewPCG(1, 2))
 	noise := func(n int) []byte {

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// NoRole, as the Role of PutUser, removes the user's entry from sign_in.roles.
+// NoRole makes PutUser remove the user's entry from sign_in.roles.
 const NoRole Role = "none"
 
 // LocalRoleKind begins the entries of sign_in.roles that match only a local account, as in local:ada=author.

@@ -198,7 +198,7 @@ func TestUnusableEngineURLIsRefusedAndChangesNothing(t *testing.T) {
 			"is not an engine URL":         wikiAt("127.0.0.1:3000"),
 			"host and port only":           wikiAt(wikiURL + "/wiki"),
 			"listed twice":                 wikiAt(wikiURL, wikiURL+"/"),
-			"names no machine":             wikiAt("http://0.0.0.0:3000"),
+			"the unspecified address":      wikiAt("http://0.0.0.0:3000"),
 			"egress.allow_networks":        on("n1", "http://"+metadataIP),
 			"on n2, 127.0.0.1:14748 is":    wikiAt("http://127.0.0.1:14748"),
 			"is the admin API":             wikiAt("http://localhost:14748"),
@@ -230,7 +230,7 @@ func TestUnusableEngineURLIsRefusedAndChangesNothing(t *testing.T) {
 			text := fmt.Sprintf("applications:\n  notes: {hosts: notes.example, engine_urls: %q}\n", url)
 			return client.ApplyCluster(t.Context(), api.ClusterApply{File: []byte(text), DryRun: true})
 		}
-		for _, url := range []string{"http://127.0.0.1:14748", "http://10.0.0.1:3000"} {
+		for _, url := range []string{"http://127.0.0.1:14748", "http://10.0.0.1:8080"} {
 			if _, err := file(url); err == nil {
 				t.Errorf("a cluster file with %s is accepted, want an error", url)
 			}

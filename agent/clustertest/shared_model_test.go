@@ -150,7 +150,7 @@ func (m *sharedModel) request(c *sharedClient, when string) {
 	}
 }
 
-// workWithout serves old and new clients while a node is away, also after its sessions' hold has ended.
+// workWithout serves old and new clients while a node is unavailable, also after its sessions' hold has ended.
 func (m *sharedModel) workWithout(n *Node, why string) {
 	m.visit(n.Name+" "+why, m.except(n))
 	m.addClients(m.except(n))

@@ -83,8 +83,9 @@ func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 			delete(there, file.Path)
 			p.kept[file.Path] = file
 			now, present := v.File(p.r.id, file.Path).Present()
+			otherContent := present && fsm.Content(file.Content) != now.Content
 			// Revert a file that has changed on the disk, or whose indexed version is not the cluster's.
-			if !untouched[file.Path] || present == file.Deleted || present && fsm.Content(file.Content) != now.Content {
+			if !untouched[file.Path] || present == file.Deleted || otherContent {
 				wrote = append(wrote, file.Path)
 			}
 		}

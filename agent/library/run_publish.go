@@ -77,7 +77,12 @@ func (run *Run) Publish(ctx context.Context, commit func(context.Context, []fsm.
 		err := run.publish(ctx, commit)
 		failed = cmp.Or(failed, time.Now())
 		isVerdict := errors.As(err, new(interface{ Permanent() bool })) || errors.As(err, new(*fsm.Error))
-		if err == nil || !run.cfg.Program || isVerdict || time.Since(failed) >= republishFor || cadence.Sleep(ctx, retryEvery) != nil {
+		mayRepeat := run.cfg.Program && !isVerdict && time.Since(failed) < republishFor
+		if err == nil || !mayRepeat {
+			return run.final(err)
+		}
+		interrupted := cadence.Sleep(ctx, retryEvery)
+		if interrupted != nil {
 			return run.final(err)
 		}
 	}
@@ -131,7 +136,8 @@ func (run *Run) publish(ctx context.Context, commit func(context.Context, []fsm.
 	publish = func(ctx context.Context, left []*runFiles, all []fsm.RunFiles) (fsm.Result, error) {
 		if len(left) == 0 {
 			res, err := commit(ctx, all)
-			if run.succeeded = err == nil; run.succeeded {
+			run.succeeded = err == nil
+			if run.succeeded {
 				run.end(res.Revision)
 			}
 			return res, err
@@ -252,7 +258,8 @@ func (p *runFiles) take(ctx context.Context, wrote []string, now folder.Listing)
 			c.If = fsm.Match(was.Revision)
 		}
 		if !isFile {
-			if c.Deleted = true; there {
+			c.Deleted = true
+			if there {
 				out = append(out, c)
 			}
 			continue

@@ -53,8 +53,9 @@ func parseOperator(text string) (Operator, error) {
 	}
 	o := Operator{Text: text, Provider: provider, IsGroup: of == "group", Name: name, Role: fsm.Role(strings.TrimPrefix(text[at:], "="))}
 	o.IsLocal = kind == fsm.LocalRoleKind
+	knownKind := o.IsGroup || o.IsLocal || of == "user"
 	switch {
-	case !o.IsGroup && !o.IsLocal && of != "user", name == "", named && provider == "":
+	case !knownKind, name == "", named && provider == "":
 		return o, fmt.Errorf("%s: %.128q is not a valid entry: use group:NAME=ROLE or user:NAME=ROLE, such as group:bi-admins=admin",
 			SettingRoles, text)
 	case !o.Role.Valid():

@@ -43,7 +43,8 @@ func (p policy) granted() bool { return p.Access(p.app) == fsm.AccessGranted }
 func (p policy) needsUser() bool {
 	source := fsm.UserSource.In(p.View)
 	mustSignIn := source == fsm.SourceSignIn && p.Access(p.app) != "open"
-	return source == fsm.SourceForwardAuth || mustSignIn || source != fsm.SourceNone && p.granted()
+	needsGrant := source != fsm.SourceNone && p.granted()
+	return source == fsm.SourceForwardAuth || mustSignIn || needsGrant
 }
 
 // limit is a setting that can keep requests out.
@@ -205,9 +206,11 @@ func (p policy) widenedBy(next policy) []api.Widening {
 	}
 	out = append(out, p.bypassedBy(next)...)
 	source, nextSource := fsm.UserSource.In(p.View), fsm.UserSource.In(next.View)
+	hasGrants := p.granted() && len(next.grants) > 0
+	usesNames := hasGrants || len(p.rules()) > 0
 	switch {
 	// Even without a required user, grants and rules depend on where the names come from.
-	case source != nextSource && !p.needsUser() && (p.granted() && len(next.grants) > 0 || len(p.rules()) > 0):
+	case source != nextSource && !p.needsUser() && usesNames:
 		out = append(out, changed(settingSource, source, nextSource, "changes whom grants and rules admit"))
 	case !p.needsUser(): // Anonymous users are admitted already, so the cases below cannot admit more.
 		// A different source of user names may admit more users. The exception is a change to no source while grants are required,
@@ -426,11 +429,13 @@ func liftedRules(before, after fsm.View) []api.Widening {
 		overtakes := func(o *fsm.Rule) bool {
 			old := before.Rule(o.Name)
 			wasAhead := old != nil && old.Action == o.Action && old.Resource == o.Resource && old.Priority < r.Priority
-			return !wasAhead && o.Action == r.Action && o.Priority < next.Priority &&
-				(covers(o.Resource, r.Resource) || covers(r.Resource, o.Resource))
+			isAhead := o.Action == r.Action && o.Priority < next.Priority
+			overlaps := covers(o.Resource, r.Resource) || covers(r.Resource, o.Resource)
+			return !wasAhead && isAhead && overlaps
 		}
-		if guardsAccess(r) && (next == nil || next.Action != r.Action || next.Condition != r.Condition ||
-			!covers(next.Resource, r.Resource) || slices.ContainsFunc(rivals, overtakes)) {
+		sameDecision := next != nil && next.Action == r.Action && next.Condition == r.Condition
+		stillApplies := sameDecision && covers(next.Resource, r.Resource)
+		if guardsAccess(r) && (!stillApplies || slices.ContainsFunc(rivals, overtakes)) {
 			out = append(out, api.Widening{
 				Named: true,
 				Text:  fmt.Sprintf("rule %s no longer decides who may open all of %s, which can admit users who are refused now", r.Name, r.Resource),

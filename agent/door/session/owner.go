@@ -246,8 +246,14 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 		}
 	}
 	// Neither a cookie nor a door's memory of a key reopens an ended session. Only a door that explicitly opens the session does.
-	if opened && (ended && c.Open == "" || c.Trace == TraceOpen && !o.resume(&c, ended)) {
+	if opened && ended && c.Open == "" {
 		return nil, Refuse(RefusedEnded)
+	}
+	if opened && c.Trace == TraceOpen {
+		resumed := o.resume(&c, ended)
+		if !resumed {
+			return nil, Refuse(RefusedEnded)
+		}
 	}
 	ask := o.enterCircuit
 	if opened && !c.adopts() {
@@ -330,7 +336,9 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		// Two refusals are waived. A busy engine accepts the session, because a door chooses it only as a last resort. So does a draining
 		// node that is the document's home, because no other node may serve the document.
 		reason := o.closed(e, c.Trace)
-		if reason != "" && (reason != RefusedUnhealthy || !e.Busy()) && (reason != RefusedDraining || !c.AtHome) {
+		onlyBusy := reason == RefusedUnhealthy && e.Busy()
+		drainingHome := reason == RefusedDraining && c.AtHome
+		if reason != "" && !onlyBusy && !drainingHome {
 			return nil, Refuse(reason)
 		}
 		// A full engine still takes a monitor that needs no seat, and a returning user, whose work it holds anyway.

@@ -242,7 +242,9 @@ func (s *starter) await(ctx context.Context, g *command.Progress) error {
 		if !reload {
 			// A new node sees the others a moment after it has a quorum. Some may really be down, so that wait is short.
 			err = s.check(ctx, client)
-			if n := s.status.Counts; err == nil && (!s.isNew || n.NodesAlive == n.Nodes || polls >= gossipPolls) {
+			counts := s.status.Counts
+			awaitsOthers := s.isNew && counts.NodesAlive != counts.Nodes && polls < gossipPolls
+			if err == nil && !awaitsOthers {
 				return nil
 			}
 		}

@@ -21,7 +21,8 @@ import (
 func (s *starter) setOldAppsAside(ctx context.Context, g *command.Progress) error {
 	found := slices.DeleteFunc(append([]string{s.AppsFolder}, apps.StoredFolders(s.AppsState)...), isEmpty)
 	runsApps := s.withApps || hasAppsEngine(s.nodeFile.new)
-	if len(found) == 0 || !runsApps || s.Facts.Windows || s.cfg.API.Socket == "" {
+	canCheck := !s.Facts.Windows && s.cfg.API.Socket != ""
+	if len(found) == 0 || !runsApps || !canCheck {
 		return nil
 	}
 	wasActive := s.Manage(ctx, "is-active", appsUnit) == nil

@@ -4,53 +4,145 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
+	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
-// onConsul starts three Consul servers on loopback with their default timing, calls do, and stops them.
-func onConsul(ctx context.Context, binary, dir string, do func(stallTarget) error) (err error) {
-	const portsEach = 3 // HTTP, gossip and Raft
-	addrs, err := cluster.FreePorts(ctx, portsEach*stallNodes)
+// consulServers is the highest number of servers in a Consul cluster, like that of usher's voters. Further agents are clients.
+const consulServers = 5
+
+// describeConsul returns a line for a report: Consul's version, or why it is skipped.
+func describeConsul(ctx context.Context, binary string) (fact string, found bool) {
+	version, err := exec.CommandContext(ctx, binary, "version").Output()
 	if err != nil {
-		return err
+		return "SKIPPED: the comparison with Consul: " + err.Error(), false
+	}
+	fact, _, _ = strings.Cut(string(version), "\n")
+	return fact, true
+}
+
+// consulCluster is a set of Consul agents on loopback, with their default timing.
+type consulCluster struct {
+	processes []*cluster.Process
+	apis      []string
+	token     string
+}
+
+// newConsul creates n agents without starting them.
+func newConsul(ctx context.Context, binary, dir string, n int) (*consulCluster, error) {
+	const portsEach = 3 // HTTP, gossip and Raft
+	addrs, err := cluster.FreePorts(ctx, portsEach*n)
+	if err != nil {
+		return nil, err
 	}
 	port := func(node, kind int) string { _, p, _ := net.SplitHostPort(addrs[portsEach*node+kind]); return p }
-	t := stallTarget{write: func(node, seq int) error {
-		c := cluster.NewConn(addrs[portsEach*node], "", stallWriteLimit)
-		defer c.Close()
-		a, err := c.Ask(http.MethodPut, "/v1/kv/bench", fmt.Sprint(seq))
-		if err == nil && a.Status != http.StatusOK {
-			return &cluster.StatusError{Status: a.Status, Body: string(a.Body)}
-		}
-		return err
-	}}
-	defer func() {
-		for _, p := range t.processes {
-			err = errors.Join(err, p.Kill(context.WithoutCancel(ctx)))
-		}
-	}()
-	for i := range stallNodes {
+	c := &consulCluster{}
+	for i := range n {
 		name := fmt.Sprintf("c%d", i+1)
 		p := &cluster.Process{Name: name, Log: filepath.Join(dir, name+".log"), Args: []string{
-			binary, "agent", "-server", "-bootstrap-expect", fmt.Sprint(stallNodes), "-node", name, "-data-dir", filepath.Join(dir, name),
+			binary, "agent", "-node", name, "-data-dir", filepath.Join(dir, name), "-log-level", "warn",
 			"-bind", "127.0.0.1", "-http-port", port(i, 0), "-serf-lan-port", port(i, 1), "-server-port", port(i, 2),
 			"-serf-wan-port", "-1", "-dns-port", "-1", "-retry-join", addrs[1], "-retry-interval", "1s", "-hcl", "disable_update_check = true",
 		}}
-		if err := p.Start(); err != nil {
-			return err
+		p.Again = true // Consul 1.7 sometimes crashes while it starts on a busy machine.
+		if i < consulServers {
+			p.Args = append(p.Args, "-server", "-bootstrap-expect", fmt.Sprint(min(n, consulServers)))
 		}
-		t.processes = append(t.processes, p)
+		c.processes, c.apis = append(c.processes, p), append(c.apis, addrs[portsEach*i])
 	}
-	for i, p := range t.processes {
-		if err := cluster.Until(ctx, whole, "Consul accepts a write", func(context.Context) error { return t.write(i, 0) }); err != nil {
+	return c, nil
+}
+
+// secure turns on what usher always has: mutual TLS, encrypted gossip and access control.
+func (c *consulCluster) secure(ctx context.Context, binary, dir string) error {
+	for _, args := range []string{"tls ca create", "tls cert create -server"} {
+		cmd := exec.CommandContext(ctx, binary, strings.Fields(args)...)
+		cmd.Dir = dir
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("consul %s: %w: %s", args, err, out)
+		}
+	}
+	c.token = rand.Text()
+	config := fmt.Sprintf(`ca_file = "%[1]s/consul-agent-ca.pem"
+		cert_file = "%[1]s/dc1-server-consul-0.pem"
+		key_file = "%[1]s/dc1-server-consul-0-key.pem"
+		verify_incoming_rpc = true
+		verify_outgoing = true
+		verify_server_hostname = true
+		encrypt = %[2]q
+		limits { rpc_max_conns_per_client = 0 } # all agents have the same address
+		acl { enabled = true, default_policy = "deny", tokens { master = %[3]q, agent = %[3]q } }`,
+		dir, base64.StdEncoding.EncodeToString([]byte(rand.Text()[:16])), c.token)
+	for _, p := range c.processes {
+		p.Args = append(p.Args, "-hcl", config)
+	}
+	return nil
+}
+
+func (c *consulCluster) ask(node int, method, path, body string) ([]byte, error) {
+	req, err := http.NewRequest(method, "http://"+c.apis[node]+path, strings.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("X-Consul-Token", c.token)
+	req.Close = true
+	resp, err := (&http.Client{Timeout: stallWriteLimit}).Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(resp.Body, 1<<20))
+	if err == nil && resp.StatusCode != http.StatusOK {
+		return nil, &cluster.StatusError{Status: resp.StatusCode, Body: string(text)}
+	}
+	return text, err
+}
+
+func (c *consulCluster) write(node, seq int) error {
+	_, err := c.ask(node, http.MethodPut, "/v1/kv/bench", fmt.Sprint(seq))
+	return err
+}
+
+// alive returns the number of agents that a node lists as alive.
+func (c *consulCluster) alive(node int) (int, error) {
+	const statusAlive = 1
+	type member struct{ Status int }
+	body, err := c.ask(node, http.MethodGet, "/v1/agent/members", "")
+	if err != nil {
+		return 0, err
+	}
+	var members []member
+	err = json.Unmarshal(body, &members)
+	return len(slices.DeleteFunc(members, func(m member) bool { return m.Status != statusAlive })), err
+}
+
+// onConsul starts three Consul servers, calls do, and stops them.
+func onConsul(ctx context.Context, binary, dir string, do func(trialTarget) error) (err error) {
+	c, err := newConsul(ctx, binary, dir, stallNodes)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, killAll(ctx, c.processes)) }()
+	if err := startAll(c.processes); err != nil {
+		return err
+	}
+	for i, p := range c.processes {
+		if err := cluster.Until(ctx, whole, "Consul accepts a write", func(context.Context) error { return c.write(i, 0) }); err != nil {
 			return fmt.Errorf("%w; end of its log:\n%s", err, p.Words())
 		}
 	}
-	return do(t)
+	return do(trialTarget{processes: c.processes, write: c.write})
 }

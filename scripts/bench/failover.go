@@ -73,7 +73,7 @@ func failover(ctx context.Context, args []string, out, progress io.Writer) error
 	if !slices.Contains([]string{"", "losses", "stalls"}, only) {
 		return fmt.Errorf("%w: --only must be losses or stalls", report.ErrUsage)
 	}
-	var slow stallResults
+	var slow results
 	if only != "losses" {
 		if slow, err = stalls(ctx, r, consul); err != nil {
 			return err

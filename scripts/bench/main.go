@@ -55,6 +55,13 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	return fmt.Errorf("%w: specify a benchmark", report.ErrUsage)
 }
 
+// results is one part of a report.
+type results struct {
+	facts  []string
+	tables []report.Table
+	goals  []report.Goal
+}
+
 // inDirectory calls f with a new directory on a disk, and removes it.
 func inDirectory(f func(dir string) error) (err error) {
 	dir, err := report.Directory("usher-bench-")

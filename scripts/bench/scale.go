@@ -32,13 +32,16 @@ type idleCost struct {
 	Bytes, Messages     float64 // sent to other nodes
 }
 
-// scaling measures idle clusters of several sizes.
+// scaling measures clusters of several sizes.
 type scaling struct {
 	*report.Run
 	settle, time time.Duration
+
+	together, group, trials int // see formation
+	consul                  string
 }
 
-// scale shows how the cost of an idle node grows with its cluster.
+// scale shows how the cost of an idle node grows with its cluster, and how fast a large cluster forms.
 func scale(ctx context.Context, args []string, out, progress io.Writer) (err error) {
 	var s scaling
 	agents, simulated := []int{3, 10, 30}, []int{100}
@@ -53,6 +56,10 @@ func scale(ctx context.Context, args []string, out, progress io.Writer) (err err
 	if s.Run, err = report.Parse(ctx, "scale", args, out, progress, func(f *flag.FlagSet) {
 		f.Func("nodes", "sizes of clusters of real agents, or none (default 3,10,30)", sizes(&agents))
 		f.Func("simulated", "sizes of clusters in fake time, or none (default 100)", sizes(&simulated))
+		f.IntVar(&s.together, "together", 60, "number of agents that start together, or 0 to skip that trial")
+		f.IntVar(&s.group, "group", 0, "start them in groups of this size instead, without Consul")
+		f.IntVar(&s.trials, "trials", 5, "how often they start")
+		f.StringVar(&s.consul, "consul", "consul", "Consul binary to compare with; skipped if it is not installed")
 		f.DurationVar(&s.settle, "settle", time.Minute, "pause between the forming of a cluster and its measurement")
 		f.DurationVar(&s.time, "time", 30*time.Second, "how long each measurement takes")
 	}); err != nil {
@@ -61,7 +68,10 @@ func scale(ctx context.Context, args []string, out, progress io.Writer) (err err
 	if s.time < time.Second {
 		return fmt.Errorf("%w: --time is at least 1s", report.ErrUsage)
 	}
-	table := report.Table{Left: 1, Head: []string{"nodes", "% of a core", "memory, MB", "connections", "KB/s sent", "messages/s"}}
+	if tooFew := s.together != 0 && s.together <= consulServers; tooFew || s.trials < 1 || s.group < 0 {
+		return fmt.Errorf("%w: --together is 0 or above %d, and --trials and --group are positive", report.ErrUsage, consulServers)
+	}
+	table := report.Table{Left: 1, Head: costHead("nodes")}
 	for i, n := range slices.Concat(agents, simulated) {
 		name, measure := fmt.Sprint(n), s.ofAgents
 		if i >= len(agents) {
@@ -74,8 +84,19 @@ func scale(ctx context.Context, args []string, out, progress io.Writer) (err err
 		}
 		table.Rows = append(table.Rows, costRow(name, costs, s.time.Seconds()))
 	}
-	facts := []string{fmt.Sprintf("idle for %s; each cell shows the central node / the median of the others", s.time)}
-	return errors.Join(err, s.Finish(facts, []report.Table{table}))
+	var all results
+	if err == nil && s.together > 0 {
+		all, err = s.formation(ctx)
+	}
+	if len(table.Rows) > 0 {
+		all.facts = append(all.facts, fmt.Sprintf("idle for %s; each cell shows the central node / the median of the others", s.time))
+		all.tables = append(all.tables, table)
+	}
+	return errors.Join(err, s.Finish(all.facts, all.tables, all.goals...))
+}
+
+func costHead(first string) []string {
+	return []string{first, "% of a core", "private memory, MB", "connections", "KB/s sent", "messages/s"}
 }
 
 func costRow(name string, costs []idleCost, seconds float64) []string {
@@ -99,34 +120,40 @@ func costRow(name string, costs []idleCost, seconds float64) []string {
 func (s *scaling) ofAgents(ctx context.Context, n int) (costs []idleCost, err error) {
 	cfg := cluster.Config{Binary: s.Binary, Nodes: n, Engines: slices.Repeat([]string{"builtin"}, n)}
 	err = onCluster(ctx, cfg, func(c *cluster.Cluster) error {
-		if err := cadence.Sleep(ctx, s.settle); err != nil {
-			return err
-		}
-		central, err := c.Leader(ctx)
-		if err != nil {
-			return err
-		}
-		end, seen := time.Now().Add(s.time), map[string]string{}
-		before, err := usedSoFar(ctx, c, seen)
-		// Poll repeatedly, so that the traffic of most connections that close before the end is counted too.
-		for err == nil && time.Now().Before(end) {
-			if err = cadence.Sleep(ctx, min(2*time.Second, time.Until(end))); err == nil {
-				costs, err = usedSoFar(ctx, c, seen)
-			}
-		}
-		if err != nil {
-			return err
-		}
-		for i := range costs {
-			now, was := &costs[i], before[i]
-			now.Central, now.CPU, now.Bytes, now.Messages = i == central, now.CPU-was.CPU, now.Bytes-was.Bytes, now.Messages-was.Messages
-		}
-		if now, err := c.Leader(ctx); err != nil || now != central {
-			return errors.Join(errors.New("another node became the leader meanwhile"), err)
-		}
-		return nil
+		costs, err = s.idleCosts(ctx, c)
+		return err
 	})
 	return costs, err
+}
+
+// idleCosts lets a cluster settle, and returns what each agent uses afterwards.
+func (s *scaling) idleCosts(ctx context.Context, c *cluster.Cluster) (costs []idleCost, err error) {
+	if err := cadence.Sleep(ctx, s.settle); err != nil {
+		return nil, err
+	}
+	central, err := c.Leader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	end, seen := time.Now().Add(s.time), map[string]string{}
+	before, err := usedSoFar(ctx, c, seen)
+	// Poll repeatedly, so that the traffic of most connections that close before the end is counted too.
+	for err == nil && time.Now().Before(end) {
+		if err = cadence.Sleep(ctx, min(2*time.Second, time.Until(end))); err == nil {
+			costs, err = usedSoFar(ctx, c, seen)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	for i := range costs {
+		now, was := &costs[i], before[i]
+		now.Central, now.CPU, now.Bytes, now.Messages = i == central, now.CPU-was.CPU, now.Bytes-was.Bytes, now.Messages-was.Messages
+	}
+	if now, err := c.Leader(ctx); err != nil || now != central {
+		return nil, errors.Join(errors.New("another node became the leader meanwhile"), err)
+	}
+	return costs, nil
 }
 
 // usedSoFar returns each agent's totals according to the kernel. seen keeps the last line that ss printed for each socket.
@@ -135,11 +162,11 @@ func usedSoFar(ctx context.Context, c *cluster.Cluster, seen map[string]string) 
 	var ports []string
 	for i, a := range c.Agents {
 		cpu, err := cluster.CPUTime(ctx, a.PID())
-		resident, lost := cluster.Memory(a.PID(), "VmRSS")
+		private, lost := cluster.Memory(a.PID(), "RssAnon")
 		if err := errors.Join(err, lost); err != nil {
 			return nil, fmt.Errorf("%s: %w", a.Name, err)
 		}
-		costs[i], byPID[float64(a.PID())] = idleCost{CPU: cpu.Seconds(), Memory: resident}, &costs[i]
+		costs[i], byPID[float64(a.PID())] = idleCost{CPU: cpu.Seconds(), Memory: private}, &costs[i]
 		ports = append(ports, "src "+a.Addr, "dst "+a.Addr)
 	}
 	text, err := exec.CommandContext(ctx, "ss", "-tinpHO", "state", "established", strings.Join(ports, " or ")).Output()

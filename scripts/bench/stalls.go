@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os/exec"
 	"strings"
 	"sync"
 	"syscall"
@@ -31,26 +30,15 @@ const (
 	stallUsers      = 6
 )
 
-// stallTarget is a cluster whose processes are stalled.
-type stallTarget struct {
+// trialTarget is a cluster of usher or Consul.
+type trialTarget struct {
 	processes []*cluster.Process
 	write     func(node, seq int) error
 }
 
-// stallResults is the part of the report about stalls.
-type stallResults struct {
-	facts  []string
-	tables []report.Table
-	goals  []report.Goal
-}
-
 // stalls measures what still works while all agents keep stalling, as on an overcommitted host.
-func stalls(ctx context.Context, r *report.Run, consul string) (out stallResults, err error) {
-	version, missing := exec.CommandContext(ctx, consul, "version").Output()
-	fact, _, _ := strings.Cut(string(version), "\n")
-	if missing != nil {
-		fact = "SKIPPED: the comparison with Consul: " + missing.Error()
-	}
+func stalls(ctx context.Context, r *report.Run, consul string) (out results, err error) {
+	fact, hasConsul := describeConsul(ctx, consul)
 	table := report.Table{Left: 1, Head: []string{
 		"all stall for", "writes of 30", "median ms", "tasks aborted", "sessions moved", "standbys activated",
 	}}
@@ -67,22 +55,22 @@ func stalls(ctx context.Context, r *report.Run, consul string) (out stallResults
 		name := fmt.Sprintf("stalls of %s, ", mean)
 		out.goals = append(out.goals, report.Goal{Name: name + "writes", AtLeast: true, Limit: stallWrites - 1, Value: float64(len(took))},
 			report.Goal{Name: name + "tasks, sessions and standbys affected", Value: float64(h.tasks + h.sessions + h.standbys)})
-		if missing != nil {
+		if !hasConsul {
 			continue
 		}
 		if err := inDirectory(func(dir string) error {
-			return onConsul(ctx, consul, dir, func(t stallTarget) (err error) { took, err = t.trial(ctx, r, mean); return err })
+			return onConsul(ctx, consul, dir, func(t trialTarget) (err error) { took, err = t.trial(ctx, r, mean); return err })
 		}); err != nil {
 			return out, err
 		}
 		row("Consul", took, "", "", "")
 	}
-	return stallResults{facts: []string{fact}, tables: []report.Table{table}, goals: out.goals}, nil
+	return results{facts: []string{fact}, tables: []report.Table{table}, goals: out.goals}, nil
 }
 
 // trial stalls each process for 0.5 to 1.5 times mean at a time, and begins one write a second, at each node in turn. It returns the
 // durations of those that succeed.
-func (t stallTarget) trial(ctx context.Context, r *report.Run, mean time.Duration) (took []time.Duration, err error) {
+func (t trialTarget) trial(ctx context.Context, r *report.Run, mean time.Duration) (took []time.Duration, err error) {
 	stalling, stop := context.WithCancel(ctx)
 	var stallers, writers sync.WaitGroup
 	errs := make([]error, len(t.processes))
@@ -145,18 +133,7 @@ func stallUsher(ctx context.Context, r *report.Run, mean time.Duration) (took []
 				}
 			})
 		}
-		t := stallTarget{write: func(node, seq int) error {
-			conn, key := c.Agents[node].Conn(c.Token, stallWriteLimit), seq%cluster.Keys
-			defer conn.Close()
-			a, err := conn.Ask(http.MethodPut, "/v1/settings/"+cluster.Setting(key), `{"value":"`+cluster.Value(key, int64(seq))+`"}`)
-			if err == nil {
-				_, err = cluster.CheckSetting(a, key)
-			}
-			return err
-		}}
-		for _, a := range c.Agents {
-			t.processes = append(t.processes, a.Process)
-		}
+		t := targetOf(c)
 		if took, err = t.trial(ctx, r, mean); err != nil {
 			return err
 		}
@@ -168,6 +145,22 @@ func stallUsher(ctx context.Context, r *report.Run, mean time.Duration) (took []
 		return err
 	})
 	return took, h, err
+}
+
+func targetOf(c *cluster.Cluster) trialTarget {
+	t := trialTarget{write: func(node, seq int) error {
+		conn, key := c.Agents[node].Conn(c.Token, stallWriteLimit), seq%cluster.Keys
+		defer conn.Close()
+		a, err := conn.Ask(http.MethodPut, "/v1/settings/"+cluster.Setting(key), `{"value":"`+cluster.Value(key, int64(seq))+`"}`)
+		if err == nil {
+			_, err = cluster.CheckSetting(a, key)
+		}
+		return err
+	}}
+	for _, a := range c.Agents {
+		t.processes = append(t.processes, a.Process)
+	}
+	return t
 }
 
 // startWork puts the first node on standby, and starts a long task on each of the others.

@@ -136,6 +136,7 @@ func (a *Agent) Usher(ctx context.Context, args ...string) (Answer, error) {
 // Cluster is a set of agents, with the secrets that usher init printed.
 type Cluster struct {
 	Agents                        []*Agent
+	Pace                          func(started int) error // if set, Join calls it after it has started each agent
 	Token, JoinToken, RecoveryKey string
 }
 
@@ -220,6 +221,11 @@ func (c *Cluster) Join(ctx context.Context) error {
 				return fmt.Errorf("make a join token: %w", err)
 			}
 			c.JoinToken = token.Token
+		}
+		if c.Pace != nil {
+			if err := c.Pace(i + 1); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -1,0 +1,213 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
+)
+
+const (
+	formLimit  = 150 * time.Second
+	formPoll   = 500 * time.Millisecond // long, because polls take CPU time from the agents
+	calmWindow = 2 * time.Second
+)
+
+// crowd is a large cluster of usher or Consul.
+type crowd struct {
+	trialTarget
+	start func() error
+	alive func(node int) (int, error) // returns how many agents a node lists as alive
+}
+
+// formTimes holds the seconds that each trial took, or infinity if it did not finish within formLimit.
+type formTimes struct{ formed, restarted []float64 }
+
+// formation measures how fast agents that start together form a cluster, and how fast they recover from a restart of all. The products
+// take turns, because each needs the whole machine.
+func (s *scaling) formation(ctx context.Context) (out results, err error) {
+	fact, compare := describeConsul(ctx, s.consul)
+	if s.group > 0 {
+		fact, compare = fmt.Sprintf("in groups of %d, each once the cluster has formed", s.group), false
+	}
+	var ours, theirs formTimes
+	var idle []idleCost
+	for i := range s.trials {
+		err = inDirectory(func(dir string) (err error) {
+			idle, err = s.formUsher(ctx, dir, &ours, i == s.trials-1)
+			return err
+		})
+		if err == nil && compare {
+			err = inDirectory(func(dir string) error { return s.formConsul(ctx, dir, &theirs) })
+		}
+		if err != nil {
+			return out, err
+		}
+	}
+	table := report.Table{Left: 1, Head: []string{fmt.Sprintf("%d agents, seconds until", s.together), "median", "least", "most"}}
+	row := func(name string, ours, theirs []float64, limit float64) {
+		table.Rows = append(table.Rows, spread(name+", usher", "%.1f", ours))
+		out.goals = append(out.goals, report.Goal{Name: name + ", slowest", Value: slices.Max(ours), Limit: formLimit.Seconds(), Unit: " s"})
+		if compare {
+			table.Rows = append(table.Rows, spread(name+", Consul", "%.1f", theirs))
+			ratio := report.Goal{Name: name + " / Consul", Value: report.Median(ours) / report.Median(theirs), Limit: limit}
+			if math.IsInf(report.Median(theirs), 1) {
+				ratio.Skipped = "Consul did not finish"
+			}
+			out.goals = append(out.goals, ratio)
+		}
+	}
+	row("formed", ours.formed, theirs.formed, 3)
+	row("calm after a restart", ours.restarted, theirs.restarted, 2)
+	out.facts, out.tables = []string{fact}, []report.Table{table}
+	if idle != nil {
+		out.tables = append(out.tables, report.Table{
+			Left: 1, Head: costHead("idle, central / others"), Rows: [][]string{costRow("without engines", idle, s.time.Seconds())},
+		})
+	}
+	return out, nil
+}
+
+// formUsher runs one trial. With thenIdle, it also returns what the restarted agents cost while idle.
+func (s *scaling) formUsher(ctx context.Context, dir string, times *formTimes, thenIdle bool) (idle []idleCost, err error) {
+	c, err := cluster.New(ctx, cluster.Config{Binary: s.Binary, Dir: dir, Nodes: s.together})
+	if err != nil {
+		return nil, err
+	}
+	all := crowd{targetOf(c), func() error { return c.Join(ctx) }, func(node int) (int, error) {
+		ctx, cancel := context.WithTimeout(ctx, stallWriteLimit)
+		defer cancel()
+		status, err := c.Agents[node].Client.Status(ctx, api.Stale())
+		return status.Counts.NodesAlive, err
+	}}
+	defer func() { err = errors.Join(err, killAll(ctx, all.processes), c.Close()) }()
+	c.Pace = func(started int) error {
+		if s.group == 0 || started%s.group != 0 {
+			return nil
+		}
+		return cluster.Until(ctx, formLimit, "a group has joined", func(ctx context.Context) error { return all.checkFormed(ctx, started) })
+	}
+	finished, err := s.trial(ctx, "usher", all, times)
+	if !finished || !thenIdle {
+		return nil, err
+	}
+	return s.idleCosts(ctx, c)
+}
+
+func (s *scaling) formConsul(ctx context.Context, dir string, times *formTimes) error {
+	c, err := newConsul(ctx, s.consul, dir, s.together)
+	if err != nil {
+		return err
+	}
+	if err := c.secure(ctx, s.consul, dir); err != nil {
+		return err
+	}
+	_, err = s.trial(ctx, "Consul", crowd{trialTarget{c.processes, c.write}, func() error { return startAll(c.processes) }, c.alive}, times)
+	return errors.Join(err, killAll(ctx, c.processes))
+}
+
+// trial forms the cluster, waits until it is calm, and then kills and restarts all agents. It adds the results to times.
+func (s *scaling) trial(ctx context.Context, product string, c crowd, times *formTimes) (finished bool, err error) {
+	formed, restarted, began := math.Inf(1), math.Inf(1), time.Now()
+	defer func() {
+		times.formed, times.restarted = append(times.formed, formed), append(times.restarted, restarted)
+	}()
+	await := func(what string, check func(context.Context) error) (seconds float64) {
+		if err := cluster.Until(ctx, formLimit, what, check); err != nil {
+			s.Say("%s: %v", product, errors.Join(err, c.checkRunning()))
+			return math.Inf(1)
+		}
+		s.Say("%s: %s after %.1f s", product, what, time.Since(began).Seconds())
+		return time.Since(began).Seconds()
+	}
+	if err := c.start(); err != nil {
+		return false, err
+	}
+	formed = await("formed", func(ctx context.Context) error { return c.checkFormed(ctx, len(c.processes)) })
+	if math.IsInf(formed, 1) {
+		return false, ctx.Err()
+	}
+	await("calm", c.checkCalm)
+	if err := killAll(ctx, c.processes); err != nil {
+		return false, err
+	}
+	began = time.Now()
+	if err := startAll(c.processes); err != nil {
+		return false, err
+	}
+	restarted = await("restarted and calm", c.checkCalm)
+	return !math.IsInf(restarted, 1), ctx.Err()
+}
+
+// checkFormed returns nil if the first and the last of n agents list all as alive, and a write at the last one succeeds.
+func (c crowd) checkFormed(ctx context.Context, n int) error {
+	for _, node := range []int{0, n - 1} {
+		alive, err := c.alive(node)
+		if err == nil && alive != n {
+			err = fmt.Errorf("%s lists %d agents as alive", c.processes[node].Name, alive)
+		}
+		if err != nil {
+			return errors.Join(err, cadence.Sleep(ctx, formPoll))
+		}
+	}
+	return c.write(n-1, 1)
+}
+
+// checkCalm returns nil if all agents together use less than one core, and have formed a cluster.
+func (c crowd) checkCalm(ctx context.Context) error {
+	var pids []int
+	for _, p := range c.processes {
+		pids = append(pids, p.PID())
+	}
+	from, err := markAfter(ctx, 0, pids)
+	if err != nil {
+		return err
+	}
+	to, err := markAfter(ctx, calmWindow, pids)
+	if err != nil {
+		return err
+	}
+	if cores := (to.servers - from.servers).Seconds() / to.at.Sub(from.at).Seconds(); cores >= 1 {
+		return fmt.Errorf("the agents use %.1f cores", cores)
+	}
+	return c.checkFormed(ctx, len(pids))
+}
+
+func (c crowd) checkRunning() error {
+	for _, p := range c.processes {
+		if !p.Running() {
+			return fmt.Errorf("%s has exited: %s", p.Name, p.Words())
+		}
+	}
+	return nil
+}
+
+func startAll(all []*cluster.Process) error {
+	for _, p := range all {
+		if err := p.Start(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// killAll kills all processes at the same time, even if ctx has ended.
+func killAll(ctx context.Context, all []*cluster.Process) error {
+	var wg sync.WaitGroup
+	errs := make([]error, len(all))
+	for i, p := range all {
+		wg.Go(func() { errs[i] = p.Kill(context.WithoutCancel(ctx)) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}

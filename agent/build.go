@@ -83,6 +83,7 @@ func (a *Agent) openGossip(r *running) (err error) {
 		Self: n.Self, Boot: a.guard.Boot.Number, Name: n.Name(), Version: a.opts.Version, Class: a.own.Identity.Class,
 		Advertise: a.advertise, Packets: a.port.Listen(transport.ProtoGossip), Streams: a.port.Listen(transport.ProtoGossipStream),
 		Dial: a.nodes.DialGossip, Contacts: a.nodes.Contacts, PeerOf: remoteID, Delayed: r.store.Delayed, Now: n.Now,
+		VotesWith: r.store.VotesWith, Delivers: transport.Delivers,
 		Large: func() bool { v := n.View(); return consensus.Large(v, len(v.Nodes())) },
 		Log:   logs.For(n.Log, "gossip"), Registerer: a.registry,
 	})

@@ -35,6 +35,26 @@ func listenConfig() net.ListenConfig {
 
 // peerClosed reports whether the peer has closed a socket, even if unread data remains.
 func peerClosed(c net.Conn) bool {
+	return checkSocket(c, func(fd int) bool {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
+		return n > 0 && err == nil
+	})
+}
+
+func socketDelivers(c net.Conn) bool {
+	return checkSocket(c, func(fd int) bool {
+		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+		if err != nil {
+			return false
+		}
+		// Data that a local firewall or a missing route holds back has never been sent, so it is not retransmitted either.
+		heldBack := info.Notsent_bytes > 0 && info.Unacked == 0
+		return info.State == unix.BPF_TCP_ESTABLISHED && info.Retransmits == 0 && !heldBack
+	})
+}
+
+// checkSocket returns the result of check for c's descriptor, or false if it has none.
+func checkSocket(c net.Conn, check func(fd int) bool) (result bool) {
 	s, ok := c.(syscall.Conn)
 	if !ok {
 		return false
@@ -43,11 +63,6 @@ func peerClosed(c net.Conn) bool {
 	if err != nil {
 		return false
 	}
-	left := false
-	err = raw.Control(func(fd uintptr) {
-		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
-		n, err := unix.Poll(fds, 0)
-		left = n > 0 && err == nil
-	})
-	return err == nil && left
+	err = raw.Control(func(fd uintptr) { result = check(int(fd)) })
+	return err == nil && result
 }

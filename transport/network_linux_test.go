@@ -1,9 +1,11 @@
 package transport
 
 import (
+	"crypto/tls"
 	"net"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -44,5 +46,37 @@ func TestAcceptedConnectionsAreKeptAlive(t *testing.T) {
 				t.Errorf("%s is %d, %v; want %d", o.name, got, err, o.want)
 			}
 		})
+	}
+}
+
+func TestDeliversTellsASlowPeerFromABrokenConnection(t *testing.T) {
+	ln, err := System{}.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	testkit.OK(t, err)
+	defer ln.Close()
+	raw, err := net.Dial("tcp", ln.Addr().String())
+	testkit.OK(t, err)
+	defer raw.Close()
+	there, err := ln.Accept()
+	testkit.OK(t, err)
+	defer there.Close()
+	here := &Conn{tls: tls.Client(rawio.NewConn(raw), nil)}
+	if !Delivers(here) {
+		t.Fatal("Delivers = false for a peer that does not read, want true")
+	}
+
+	dropAll := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	checkSocket(there, func(fd int) bool {
+		testkit.OK(t, unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &dropAll))
+		return true
+	})
+	_, err = raw.Write([]byte("lost"))
+	testkit.OK(t, err)
+	// The kernel has no event for its first retransmission. The limit only guards against a hang.
+	for limit := time.After(time.Minute); Delivers(here); {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-limit:
+			t.Fatal("Delivers = true although nothing is acknowledged, want false")
+		}
 	}
 }

@@ -155,6 +155,16 @@ func (c *conn) shut() error {
 	return nil
 }
 
+// Delivers reports whether written data would be acknowledged, however late. See transport.Delivers.
+func (c *conn) Delivers() bool {
+	l := c.link
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	out, in := &l.dirs[c.side], &l.dirs[1-c.side]
+	ended := c.closed || c.killed || in.reset
+	return !ended && !out.cut && !in.cut
+}
+
 // LocalAddr implements net.Conn.
 func (c *conn) LocalAddr() net.Addr { return c.local }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Config holds the parameters of Open. Contacts, Large, Delayed, Now and Registerer may be nil.
+// Config holds the parameters of Open. Contacts, Large, Delayed, VotesWith, Delivers, Now and Registerer may be nil.
 type Config struct {
 	Self    peer.ID
 	Boot    uint64 // the number of this start of the node; a higher one supersedes lower ones
@@ -47,6 +47,13 @@ type Config struct {
 	// Delayed reports whether a node is known to be running, but may be too slow for gossip's probes. Such a node stays suspect
 	// instead of failing. It must not block.
 	Delayed func(peer.ID) bool
+
+	// VotesWith reports whether both this node and the given one are voters. It must not block. Voters keep dialing each other and
+	// report at the full rate, because failed dials and missing reports show that a leader accepts no connections.
+	VotesWith func(peer.ID) bool
+
+	// Delivers reports whether a connection is known to work, even if its peer is slow. It must not block.
+	Delivers func(net.Conn) bool
 
 	// PeerOf returns the authenticated identity of a connection's other end. It is called for connections from Packets and Streams,
 	// and for those that Dial returned. It may return false for the latter.
@@ -79,6 +86,12 @@ func (c *Config) check() error {
 	}
 	if c.Delayed == nil {
 		c.Delayed = func(peer.ID) bool { return false }
+	}
+	if c.VotesWith == nil {
+		c.VotesWith = func(peer.ID) bool { return false }
+	}
+	if c.Delivers == nil {
+		c.Delivers = func(net.Conn) bool { return false }
 	}
 	if c.Now == nil {
 		c.Now = time.Now

@@ -255,6 +255,18 @@ func TestFailedProbeReplacesTheConnection(t *testing.T) {
 	})
 }
 
+func TestConnectionThroughAHungProxyIsReplaced(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *cluster) {
+		c.settle()
+		time.Sleep(7 * time.Second)
+		for conn := range c.nodes[0].hung.Range {
+			conn.(*hangingConn).proxied.Store(true)
+		}
+		c.nodes[0].hang()
+		c.within(c.failureLimit(), "replaced", c.nodes[0].hasWorkingPacketConn)
+	})
+}
+
 func TestUnreachableNodeDoesNotDisturbOthers(t *testing.T) {
 	bubble(t, 5, func(t *testing.T, c *cluster) {
 		c.settle()

@@ -126,7 +126,15 @@ func messagesIn(packet []byte) [][]byte {
 
 // hasStatusChange reports whether a packet says that a node is alive, suspect or dead.
 func hasStatusChange(packet []byte) bool {
-	return slices.ContainsFunc(messagesIn(packet), func(m []byte) bool {
-		return m[0] == typeSuspect || m[0] == typeAlive || m[0] == typeDead
-	})
+	return slices.ContainsFunc(messagesIn(packet), isStatusChange)
+}
+
+func isStatusChange(m []byte) bool {
+	return m[0] == typeSuspect || m[0] == typeAlive || m[0] == typeDead
+}
+
+// isOnlyNews reports whether a packet spreads a status change and is no part of a probe, whose message would come first.
+func isOnlyNews(packet []byte) bool {
+	all := messagesIn(packet)
+	return len(all) > 0 && isStatusChange(all[0])
 }

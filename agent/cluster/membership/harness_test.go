@@ -47,6 +47,9 @@ type node struct {
 	joins     atomic.Int32 // number of dials made by address only, without a node ID
 	ahead     atomic.Int64 // offset from synctest's clock
 	large     atomic.Bool  // the result of Config.Large
+	votes     atomic.Bool  // the result of Config.VotesWith
+	dials     atomic.Int32 // for packets
+	exchanges atomic.Int32 // dials for streams
 	hung      sync.Map     // the connections whose writes are dropped after a call of hang
 }
 
@@ -121,6 +124,7 @@ func (nd *node) config() Config {
 		Self: nd.id, Boot: nd.boot, Name: nd.host.Name(), Version: "1.2.3", Class: peer.ClassServer,
 		Advertise: nd.advertise, Packets: listen(packetPort), Streams: listen(streamPort),
 		Dial: nd.dial, PeerOf: nd.c.peerOf, Contacts: nd.known, Large: nd.large.Load,
+		Delivers: delivers, VotesWith: func(peer.ID) bool { return nd.votes.Load() },
 		Now: func() time.Time { return time.Now().Add(time.Duration(nd.ahead.Load())) },
 		Log: zerolog.Nop(),
 	}
@@ -168,6 +172,9 @@ func (nd *node) dial(ctx context.Context, to peer.ID, addr string, stream bool) 
 			return nil, err
 		}
 		addr = net.JoinHostPort(host, streamPort)
+		nd.exchanges.Add(1)
+	} else {
+		nd.dials.Add(1)
 	}
 	conn, err := nd.host.DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -210,8 +217,15 @@ func (nd *node) hasWorkingPacketConn() bool {
 
 type hangingConn struct {
 	net.Conn
-	hung atomic.Bool
+	hung    atomic.Bool
+	proxied atomic.Bool // lost data is acknowledged anyway
 }
+
+func (h *hangingConn) Delivers() bool {
+	return (h.proxied.Load() || !h.hung.Load()) && delivers(h.Conn)
+}
+
+func delivers(conn net.Conn) bool { return conn.(interface{ Delivers() bool }).Delivers() }
 
 func (h *hangingConn) Write(p []byte) (int, error) {
 	if h.hung.Load() {

@@ -29,6 +29,7 @@ type inbound struct {
 	peerOf  func(net.Conn) (peer.ID, bool)
 	packets chan<- *memberlist.Packet
 	streams chan<- net.Conn
+	offers  *offers
 	metrics *metrics
 	log     zerolog.Logger
 	done    <-chan struct{}
@@ -110,14 +111,15 @@ func (in *inbound) servePackets(conn net.Conn, id peer.ID) {
 	in.wg.Go(func() {
 		defer func() { _ = in.closeConn(conn) }()
 		defer in.forgetPacketConn(conn, id)
-		if err := in.readPackets(conn); err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
+		defer in.offers.remove(id, conn)
+		if err := in.readPackets(conn, id); err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
 			in.log.Debug().Err(err).Str(logs.Peer, string(id)).Msg("gossip connection ended")
 		}
 	})
 }
 
 // readPackets passes packets to memberlist until the connection ends or is idle for too long.
-func (in *inbound) readPackets(conn net.Conn) error {
+func (in *inbound) readPackets(conn net.Conn, from peer.ID) error {
 	r := bufio.NewReader(conn)
 	for {
 		if err := conn.SetReadDeadline(time.Now().Add(packetIdleTimeout)); err != nil {
@@ -127,15 +129,35 @@ func (in *inbound) readPackets(conn net.Conn) error {
 		if err != nil {
 			return err
 		}
-		in.metrics.packet(directionIn, len(packet))
-		if !isPlainPacket(packet) {
-			continue
+		if string(packet) == offerPacket {
+			in.offers.add(from, conn)
+		} else {
+			in.deliver(packet, conn)
 		}
-		select {
-		case in.packets <- &memberlist.Packet{Buf: packet, From: conn.RemoteAddr(), Timestamp: time.Now()}:
-		case <-in.done:
-			return net.ErrClosed
+	}
+}
+
+// readDialed is like readPackets for a connection that this node has dialed. It sets no deadline, because the peer need not send
+// anything, and the pool closes the connection once it is idle.
+func (in *inbound) readDialed(conn net.Conn) {
+	for {
+		packet, err := readFrame(conn)
+		if err != nil {
+			return
 		}
+		in.deliver(packet, conn)
+	}
+}
+
+// deliver passes a packet to memberlist, unless it is of an unexpected kind or the transport has shut down.
+func (in *inbound) deliver(packet []byte, conn net.Conn) {
+	in.metrics.packet(directionIn, len(packet))
+	if !isPlainPacket(packet) {
+		return
+	}
+	select {
+	case in.packets <- &memberlist.Packet{Buf: packet, From: conn.RemoteAddr(), Timestamp: time.Now()}:
+	case <-in.done:
 	}
 }
 

@@ -25,6 +25,10 @@ const (
 	recheckDelay         = 3 * time.Second        // time for a refutation to reach all nodes
 )
 
+// In a large cluster, suspicions may cause a burst of this many state exchanges, and then one per exchangeInterval. An overloaded
+// cluster has suspicions all the time, and the handshakes would cause further ones.
+const suspicionBurst = 3
+
 // joiner exchanges state with nodes that gossip does not reach.
 //
 // It keeps retrying contacts that are not live members, because memberlist forgets dead nodes after 30 s, and the two sides of a
@@ -42,6 +46,7 @@ type joiner struct {
 	isolated    bool               // the last round reached no node, so a further failure is not logged again
 	memberAddrs map[string]bool    // the addresses of the members in the peer list that indexed points to
 	indexed     *[]peer.Peer
+	refilledAt  time.Time // when all of suspicionBurst is available again
 }
 
 func newJoiner(m *Membership) *joiner {
@@ -245,8 +250,27 @@ func (j *joiner) recheckSuspects(ctx context.Context) {
 	}
 }
 
-// syncWith exchanges state with a member.
+// takeExchange uses up one of the exchanges that suspicions may cause. It returns false if none is left.
+func (j *joiner) takeExchange() bool {
+	if !j.m.reports.onRing.Load() {
+		return true
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	owed := max(time.Until(j.refilledAt), 0) + exchangeInterval
+	if owed > suspicionBurst*exchangeInterval {
+		return false
+	}
+	j.refilledAt = time.Now().Add(owed)
+	return true
+}
+
+// syncWith exchanges state with a member because of a suspicion.
 func (j *joiner) syncWith(ctx context.Context, p peer.Peer) {
+	allowed := j.takeExchange()
+	if !allowed {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	conn, err := j.m.cfg.Dial(ctx, p.ID, p.Addr, true)

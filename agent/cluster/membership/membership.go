@@ -79,7 +79,7 @@ func Open(cfg Config) (_ *Membership, err error) {
 	m.transport = openTransport(cfg, m.addresses, metrics, m.noteActivity)
 	d := &delegate{
 		self: cfg.Self, boot: cfg.Boot, meta: encodeMeta(localMeta(cfg)), addresses: m.addresses, reports: m.reports,
-		onChange: func() { m.noteActivity(); signal(m.refreshNow) }, onFailedProbe: m.reconnectAfterProbe, now: cfg.Now, log: cfg.Log,
+		onChange: func() { m.noteActivity(); signal(m.refreshNow) }, onFailedProbe: m.repairAfterProbe, now: cfg.Now, log: cfg.Log,
 	}
 	if m.list, err = memberlist.Create(memberlistConfig(cfg, m.transport, d)); err != nil {
 		return nil, fmt.Errorf("open membership: %w", errors.Join(err, m.transport.Shutdown(), metrics.Close()))
@@ -159,10 +159,7 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	changes := transitions(last, next)
 	for _, t := range changes {
 		m.logTransition(t)
-		// In a large cluster, only a few nodes redial a suspect peer; see attendsTo.
-		if t.stale() && (t.is.Status != peer.StatusSuspect || m.attendsTo(next, t.is.ID)) {
-			m.transport.pool.reconnect(t.is.ID)
-		}
+		m.repairAfter(t, next)
 	}
 	m.publish(next)
 	m.addresses.forget(last, next)
@@ -171,12 +168,24 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	return changes
 }
 
-// reconnectAfterProbe replaces the connection to a peer that has failed a probe, unless attendsTo leaves that to other nodes. This
+// repairAfter checks the connection to a peer whose status has changed.
+func (m *Membership) repairAfter(t transition, peers []peer.Peer) {
+	leftToOthers := t.is.Status == peer.StatusSuspect && !m.attendsTo(peers, t.is.ID)
+	switch {
+	case t.is.Status == peer.StatusFailed && !m.reports.onRing.Load():
+		// A failed node gets no further probes, so dropIfBroken would not notice a hung proxy.
+		m.transport.pool.reconnect(t.is.ID)
+	case t.stale() && !leftToOthers:
+		m.transport.pool.repair(t.is.ID)
+	}
+}
+
+// repairAfterProbe checks the connection to a peer that has failed a probe, unless attendsTo leaves that to other nodes. This
 // cannot be left to refresh, which may never see the resulting suspicion: the peer can refute it between two refreshes, and memberlist
 // ignores it if the peer's incarnation number rose during the probe.
-func (m *Membership) reconnectAfterProbe(id peer.ID) {
+func (m *Membership) repairAfterProbe(id peer.ID) {
 	if m.attendsTo(m.Peers(), id) {
-		m.transport.pool.reconnect(id)
+		m.transport.pool.repair(id)
 	}
 }
 

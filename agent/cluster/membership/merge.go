@@ -118,7 +118,7 @@ func transitions(last, next []peer.Peer) []transition {
 	return changes
 }
 
-// stale reports whether the connection to the peer should be replaced: it may hang
+// stale reports whether the connection to the peer should be checked: it may hang
 // although the network has recovered, or its other end is gone.
 func (t transition) stale() bool {
 	return t.is.Status == peer.StatusSuspect || t.is.Status == peer.StatusFailed || t.was.Status == peer.StatusFailed

@@ -2,13 +2,10 @@ package membership
 
 import (
 	"context"
-	"io"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -20,7 +17,9 @@ const (
 	queueLength        = 64               // packets waiting for one node
 	idleTimeout        = 60 * time.Second // until an unused connection is closed
 	packetDialTimeout  = 3 * time.Second
+	sharedDialTimeout  = 10 * time.Second // see pool.shares; giving up sooner would waste the handshakes of an overloaded cluster
 	packetWriteTimeout = 2 * time.Second
+	doubtLimit         = 2 * longestProbe // see dropIfBroken
 	minBackoff         = 500 * time.Millisecond
 	maxBackoff         = 8 * time.Second
 	// A connection that ends sooner than this counts as refused: with TLS 1.3 a dial
@@ -39,9 +38,10 @@ const (
 // pool sends packets. Each node has its own queue and goroutine, so no node delays
 // another. Like UDP it guarantees nothing.
 type pool struct {
-	dial    func(ctx context.Context, to peer.ID, addr string) (net.Conn, error)
+	cfg     Config
+	receive func(net.Conn) // reads a dialed connection until it ends
 	metrics *metrics
-	log     zerolog.Logger
+	offers  offers
 	large   atomic.Bool // see Config.Large
 
 	ctx    context.Context // canceled by close
@@ -59,9 +59,9 @@ type endpoint struct {
 	addr string
 }
 
-func newPool(dial func(ctx context.Context, to peer.ID, addr string) (net.Conn, error), m *metrics, log zerolog.Logger) *pool {
+func newPool(cfg Config, receive func(net.Conn), m *metrics) *pool {
 	ctx, cancel := context.WithCancel(context.Background())
-	return &pool{dial: dial, metrics: m, log: log, ctx: ctx, cancel: cancel, senders: make(map[endpoint]*sender)}
+	return &pool{cfg: cfg, receive: receive, metrics: m, ctx: ctx, cancel: cancel, senders: make(map[endpoint]*sender)}
 }
 
 // send queues a packet, which must not change afterwards. It never blocks.
@@ -106,18 +106,19 @@ func (p *pool) retire(t *sender) bool {
 	return true
 }
 
-// reconnect makes the next packet to a node dial at once: its old connection may still
-// hang in retransmissions although the network has recovered.
-func (p *pool) reconnect(id peer.ID) {
+// repair ends the backoff for a node, and closes the connection to it unless that is known to work. A connection may still hang in
+// retransmissions although the network has recovered.
+func (p *pool) repair(id peer.ID) { p.forSenders(id, func(s *sender) { signal(s.repair) }) }
+
+// reconnect is like repair, but closes the connection in any case.
+func (p *pool) reconnect(id peer.ID) { p.forSenders(id, func(s *sender) { signal(s.reconnect) }) }
+
+func (p *pool) forSenders(id peer.ID, do func(*sender)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for to, t := range p.senders {
-		if to.id != id {
-			continue
-		}
-		select {
-		case t.reconnect <- struct{}{}:
-		default: // a reconnect is already pending
+		if to.id == id {
+			do(t)
 		}
 	}
 }
@@ -166,15 +167,20 @@ type sender struct {
 	to        endpoint
 	queue     chan item
 	reconnect chan struct{}
-	kept      bool // this sender keeps its idle connection for the long timeout; see keptSenders
+	repair    chan struct{}
+	working   atomic.Bool // the last write succeeded
+	kept      bool        // this sender keeps its idle connection for the long timeout; see keptSenders
 
 	// Only the run goroutine uses the fields below.
 	conn    net.Conn
 	opened  time.Time
+	offered bool          // the other side knows that it may send on conn
 	broken  chan struct{} // closed when the other side has ended conn
 	backoff time.Duration
 	retryAt time.Time
 	frames  []byte
+
+	firstDoubt, lastDoubt time.Time // of the current series of repairs
 }
 
 // item is a packet, or a marker that is closed once all earlier packets are sent or dropped.
@@ -184,7 +190,7 @@ type item struct {
 }
 
 func newSender(p *pool, to endpoint) *sender {
-	return &sender{pool: p, to: to, queue: make(chan item, queueLength), reconnect: make(chan struct{}, 1)}
+	return &sender{pool: p, to: to, queue: make(chan item, queueLength), reconnect: make(chan struct{}, 1), repair: make(chan struct{}, 1)}
 }
 
 func (s *sender) idleTimeout() time.Duration {
@@ -216,6 +222,9 @@ func (s *sender) run() {
 		case <-s.reconnect:
 			s.disconnect()
 			s.backoff, s.retryAt = 0, time.Time{}
+		case <-s.repair:
+			s.dropIfBroken()
+			s.backoff, s.retryAt = 0, time.Time{}
 		case <-idle.C:
 			if s.pool.retire(s) {
 				return
@@ -240,7 +249,9 @@ func (s *sender) send(first item) {
 			more = false
 		}
 	}
-	if lost := s.write(items); lost != "" {
+	lost := s.write(items)
+	s.working.Store(lost == "")
+	if lost != "" {
 		packets := 0
 		for _, it := range items {
 			if it.packet != nil {
@@ -267,23 +278,21 @@ func (s *sender) write(items []item) (lost string) {
 	if len(s.frames) == 0 {
 		return ""
 	}
-	if s.conn == nil {
-		if time.Now().Before(s.retryAt) {
-			return droppedBackoff
-		}
-		if err := s.connect(); err != nil {
-			s.pool.metrics.dialsFailed.WithLabelValues(dialPackets).Inc()
-			s.pool.log.Debug().Err(err).Str(logs.Peer, string(s.to.id)).Str(logs.Addr, s.to.addr).Msg("gossip dial failed")
-			s.backOff()
-			return droppedDial
-		}
+	conn, lost := s.connection()
+	if conn == nil {
+		return lost
 	}
-	err := s.conn.SetWriteDeadline(time.Now().Add(packetWriteTimeout))
+	if conn == s.conn && !s.offered && s.pool.shares(s.to.id) {
+		// The offer comes first, so that the response to a probe can already use it.
+		s.frames, s.offered = append(appendFrame(nil, []byte(offerPacket)), s.frames...), true
+	}
+	err := conn.SetWriteDeadline(time.Now().Add(packetWriteTimeout))
 	if err == nil {
-		_, err = s.conn.Write(s.frames)
+		_, err = conn.Write(s.frames)
 	}
 	if err != nil {
-		s.pool.log.Debug().Err(err).Str(logs.Peer, string(s.to.id)).Msg("gossip connection broke")
+		s.pool.cfg.Log.Debug().Err(err).Str(logs.Peer, string(s.to.id)).Msg("gossip connection broke")
+		conn.Close() // it may be the peer's
 		s.disconnect()
 		return droppedWrite
 	}
@@ -295,20 +304,61 @@ func (s *sender) write(items []item) (lost string) {
 	return ""
 }
 
-// connect dials the node and watches for the end of the connection. The other side never sends on it, so any completed read means
-// that the connection is broken.
+// dropIfBroken closes a connection that has been doubted, unless its peer is merely slow.
+func (s *sender) dropIfBroken() {
+	now := time.Now()
+	if s.firstDoubt.Before(s.opened) || now.Sub(s.lastDoubt) > doubtLimit {
+		s.firstDoubt = now
+	}
+	s.lastDoubt = now
+	// A TCP proxy can acknowledge what it never delivers. A small cluster may have no other path, and can afford the handshakes.
+	keepsFailing := now.Sub(s.firstDoubt) >= doubtLimit && !s.pool.large.Load()
+	if s.conn != nil && (keepsFailing || !s.pool.cfg.Delivers(s.conn)) {
+		s.disconnect()
+	}
+}
+
+// connection returns the connection for the next write, or the reason why there is none.
+func (s *sender) connection() (conn net.Conn, lost string) {
+	// If both nodes have dialed, the one with the higher ID gives up its connection.
+	if s.conn == nil || s.pool.cfg.Self > s.to.id {
+		if theirs := s.pool.offeredBy(s.to.id); theirs != nil {
+			s.disconnect()
+			return theirs, ""
+		}
+	}
+	if s.conn != nil {
+		return s.conn, ""
+	}
+	if time.Now().Before(s.retryAt) {
+		return nil, droppedBackoff
+	}
+	if err := s.connect(); err != nil {
+		s.pool.metrics.dialsFailed.WithLabelValues(dialPackets).Inc()
+		s.pool.cfg.Log.Debug().Err(err).Str(logs.Peer, string(s.to.id)).Str(logs.Addr, s.to.addr).Msg("gossip dial failed")
+		s.backOff()
+		return nil, droppedDial
+	}
+	return s.conn, ""
+}
+
+// connect dials the node and starts to read the connection.
 func (s *sender) connect() error {
-	ctx, cancel := context.WithTimeout(s.pool.ctx, packetDialTimeout)
+	timeout := packetDialTimeout
+	if s.pool.shares(s.to.id) {
+		timeout = sharedDialTimeout
+	}
+	ctx, cancel := context.WithTimeout(s.pool.ctx, timeout)
 	defer cancel()
-	conn, err := s.pool.dial(ctx, s.to.id, s.to.addr)
+	conn, err := s.pool.cfg.Dial(ctx, s.to.id, s.to.addr, false)
 	if err != nil {
 		return err
 	}
 	broken := make(chan struct{})
-	s.conn, s.broken, s.opened = conn, broken, time.Now()
+	s.conn, s.broken, s.opened, s.offered = conn, broken, time.Now(), false
 	s.pool.wg.Go(func() {
 		defer close(broken)
-		_, _ = io.ReadFull(conn, make([]byte, 1))
+		s.pool.receive(conn)
 	})
 	return nil
 }
@@ -321,6 +371,7 @@ func (s *sender) disconnect() {
 	s.conn.Close()
 	<-s.broken
 	s.conn, s.broken = nil, nil
+	s.working.Store(false)
 }
 
 // backOff starts a period in which packets are dropped instead of dialing. The period doubles each time, up to maxBackoff.

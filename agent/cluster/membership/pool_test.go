@@ -39,10 +39,12 @@ func testPool(t *testing.T, fn func(t *testing.T, b *poolTest)) {
 		if b.metrics, err = newMetrics(nil); err != nil {
 			t.Fatal(err)
 		}
-		b.pool = newPool(func(ctx context.Context, _ peer.ID, addr string) (net.Conn, error) {
+		cfg := Config{Log: zerolog.Nop(), Delivers: delivers, VotesWith: func(peer.ID) bool { return false }}
+		cfg.Dial = func(ctx context.Context, _ peer.ID, addr string, _ bool) (net.Conn, error) {
 			b.dials.Add(1)
 			return b.a.DialContext(ctx, "tcp", addr)
-		}, b.metrics, zerolog.Nop())
+		}
+		b.pool = newPool(cfg, func(conn net.Conn) { _, _ = readFrame(conn) }, b.metrics)
 		defer func() {
 			b.pool.close()
 			b.ln.Close()

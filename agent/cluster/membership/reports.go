@@ -43,6 +43,21 @@ func (r report) isUrgent(old report) bool {
 		!slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameHealth)
 }
 
+// resembles reports whether r differs from the node's earlier report only by the drift of an idle machine.
+func (r report) resembles(old report) bool {
+	const drift = 50 // per mille
+	near := func(a, b int) bool { return max(a, b)-min(a, b) < drift }
+	free := func(l peer.Load) int { return int(1000 * l.MemFreeBytes / max(l.MemTotalBytes, 1)) }
+	is, was := r.Load, old.Load
+	sameMachine := near(is.CPUPermille, was.CPUPermille) && near(free(is), free(was))
+	sameDoor := is.Minute == was.Minute && is.CertificateEnds.Equal(was.CertificateEnds)
+	sameUsage := slices.EqualFunc(is.Engines, was.Engines, func(a, b peer.EngineLoad) bool {
+		return near(a.Usage.Permille(), b.Usage.Permille())
+	})
+	changed := r.hasNews(old) || r.isUrgent(old)
+	return !changed && sameMachine && sameDoor && sameUsage
+}
+
 // sameNews compares two engine loads. It ignores the averages in Usage, which drift even while an engine is idle.
 func sameNews(a, b peer.EngineLoad) bool {
 	news := func(u peer.Usage) peer.Usage {
@@ -80,12 +95,19 @@ func reportInterval(n, size int) time.Duration {
 	return max(minReportInterval, time.Duration(seconds*float64(time.Second)))
 }
 
+// repeatInterval returns how long a non-voter in a large cluster of n nodes waits before it repeats an unchanged load. That is at
+// most a third of the age at which doors, also those of older versions, stop trusting a report.
+func repeatInterval(n int) time.Duration {
+	return min(time.Duration(n)*100*time.Millisecond, 10*time.Second)
+}
+
 // reports keeps the newest load report of every node and gossips ours. It is safe for concurrent use and never blocks.
 type reports struct {
 	self    peer.ID
 	boot    uint64
 	now     func() time.Time
-	nodes   func() int // returns the number of live nodes, including this one
+	nodes   func() int  // returns the number of live nodes, including this one
+	votes   func() bool // reports whether this node is a voter
 	metrics *metrics
 	queue   memberlist.TransmitLimitedQueue
 	news    chan struct{} // signals a report for which hasNews is true; capacity 1
@@ -98,6 +120,7 @@ type reports struct {
 	fresh    map[peer.ID][]byte // reports to forward along the ring
 	seq      uint64
 	nextSend time.Time // when our next report may go out
+	sent     report    // our last report that went out
 	unsent   bool      // our newest report is waiting for nextSend
 }
 
@@ -109,7 +132,7 @@ type storedReport struct {
 
 func newReports(c Config, nodes func() int, m *metrics) *reports {
 	r := &reports{
-		self: c.Self, boot: c.Boot, now: c.Now, nodes: nodes, metrics: m,
+		self: c.Self, boot: c.Boot, now: c.Now, nodes: nodes, metrics: m, votes: func() bool { return c.VotesWith(c.Self) },
 		news: make(chan struct{}, 1), byNode: make(map[peer.ID]storedReport),
 	}
 	r.urgent, r.forwardNow, r.fresh = make(chan struct{}, 1), make(chan struct{}, 1), map[peer.ID][]byte{}
@@ -159,6 +182,11 @@ func (r *reports) queueOwn() {
 		return
 	}
 	own := r.byNode[r.self]
+	isRepetition := own.resembles(r.sent) && now.Sub(r.sent.Load.Received).Abs() < repeatInterval(r.nodes())
+	if r.onRing.Load() && isRepetition && !r.votes() {
+		return
+	}
+	r.sent = own.report
 	wait := reportInterval(r.nodes(), len(own.raw))
 	// Count the interval from when the report was due, so that memberlist's coarse polling does not lower the rate. But do not try
 	// to catch up after a long delay.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -61,6 +62,7 @@ func TestSuspectNodeIsDialedByFewNodes(t *testing.T) {
 	bubble(t, 12, func(t *testing.T, c *cluster) {
 		for _, nd := range c.nodes {
 			nd.large.Store(true)
+			nd.votes.Store(true) // so that each has its own connection
 		}
 		time.Sleep(time.Minute) // until each node has probed all others
 		suspect, others := c.nodes[0], c.nodes[1:]
@@ -75,6 +77,8 @@ func TestSuspectNodeIsDialedByFewNodes(t *testing.T) {
 			return n
 		}
 		before := dials()
+		time.Sleep(time.Millisecond) // Nothing is sent at this moment, so the cut loses nothing.
+		c.net.Isolate(suspect.host)
 		for _, nd := range others { // as if memberlist had reported a suspicion
 			nd.stopRun()
 			nd.ran.Wait()
@@ -83,6 +87,8 @@ func TestSuspectNodeIsDialedByFewNodes(t *testing.T) {
 			nd.m.queried = queried{seen, time.Now()}
 			nd.m.refresh(t.Context())
 		}
+		synctest.Wait()
+		c.net.HealAll()
 		time.Sleep(time.Minute)
 		if got := dials() - before; got != 3 {
 			t.Errorf("%d nodes dialed the suspect again, want 3", got)
@@ -266,5 +272,37 @@ func BenchmarkGoalThousandNodes(b *testing.B) {
 	took := b.Elapsed() / time.Duration(b.N*seconds)
 	if b.ReportMetric(took.Seconds()*1000, "ms/s"); took > goal {
 		b.Errorf("%v per second, want at most %v", took, goal)
+	}
+}
+
+func TestOnlyAnIdleNonvoterOfALargeClusterReportsLessOften(t *testing.T) {
+	idle := func(i int) peer.Load { return peer.Load{CPUPermille: i % 3} }
+	for name, tc := range map[string]struct {
+		small, votes bool
+		load         func(second int) peer.Load
+		want         int
+	}{
+		"idle":          {load: idle, want: 3},
+		"voter":         {votes: true, load: idle, want: 12},
+		"small cluster": {small: true, load: idle, want: 12},
+		"rising CPU":    {load: func(i int) peer.Load { return peer.Load{CPUPermille: 30 * i} }, want: 6},
+		"memory":        {load: func(i int) peer.Load { return peer.Load{MemFreeBytes: uint64(i), MemTotalBytes: 12} }, want: 12},
+		"requests":      {load: func(i int) peer.Load { return peer.Load{Minute: peer.Minute{Requests: i}} }, want: 12},
+		"sessions":      {load: func(i int) peer.Load { return peer.Load{Engines: []peer.EngineLoad{{Name: "e", Sessions: i}}} }, want: 12},
+	} {
+		m, err := newMetrics(nil)
+		testkit.OK(t, err)
+		now := time.Unix(1e9, 0)
+		cfg := Config{Self: ownID, Boot: 1, Now: func() time.Time { return now }, VotesWith: func(peer.ID) bool { return tc.votes }}
+		r := newReports(cfg, func() int { return 40 }, m)
+		r.onRing.Store(!tc.small)
+		for second := range 12 {
+			r.publish(tc.load(second))
+			r.queueOwn()
+			now = now.Add(time.Second)
+		}
+		if got := value(t, m.reportsSent); got != tc.want {
+			t.Errorf("%s: %d reports in 12 seconds, want %d", name, got, tc.want)
+		}
 	}
 }

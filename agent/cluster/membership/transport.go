@@ -56,12 +56,10 @@ func openTransport(cfg Config, b *addressBook, m *metrics, noteActivity func()) 
 		ctx:     ctx, cancel: cancel,
 		joins: make(map[string]net.Conn),
 	}
-	f.pool = newPool(func(ctx context.Context, to peer.ID, addr string) (net.Conn, error) {
-		return cfg.Dial(ctx, to, addr, false)
-	}, m, cfg.Log)
+	f.pool = newPool(cfg, func(conn net.Conn) { f.in.readDialed(conn) }, m)
 	f.in = &inbound{
 		peerOf: cfg.PeerOf, packets: f.packets, streams: f.streams, metrics: m, log: cfg.Log, done: ctx.Done(),
-		open: make(map[net.Conn]bool), byPeer: make(map[peer.ID][]net.Conn),
+		open: make(map[net.Conn]bool), byPeer: make(map[peer.ID][]net.Conn), offers: &f.pool.offers,
 	}
 	f.accept.Go(func() { f.in.accept(cfg.Packets, f.in.servePackets) })
 	f.accept.Go(func() { f.in.accept(cfg.Streams, f.in.serveStream) })
@@ -116,6 +114,9 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		// The packet is for an earlier start of the node. Drop it, because the node's current process does not expect it.
 	case superseded:
 		return time.Now(), nil
+	}
+	if isOnlyNews(b) {
+		to = t.pool.recipient(to)
 	}
 	return time.Now(), t.pool.send(to, bytes.Clone(b)) // Send a copy, because memberlist still owns b.
 }

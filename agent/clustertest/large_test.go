@@ -3,6 +3,7 @@ package clustertest
 import (
 	"net/http"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -95,6 +96,52 @@ func TestTwelveNodesStayHealthyWithRareHeartbeatsToNonVoters(t *testing.T) {
 		if st := central.Agent.Status(); st.Term != term || !st.IsLeader || len(c.followers(true)) != 4 {
 			t.Errorf("replacing a voter in term %d led to %+v, want the same term and five voters", term, st)
 		}
+	})
+}
+
+func TestUnreachableCentralNodeOfALargeClusterGivesUpItsRole(t *testing.T) {
+	testtier.Slow(t, "it runs ten agents for a minute")
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 10)
+		old := c.WaitCentral()
+		c.makeUnreachable(old)
+		c.Eventually(2*time.Minute, "end of its role", func() bool { return !old.Agent.Status().IsLeader })
+		set(t, c.WaitCentral(old), "session.scope", "document")
+	})
+}
+
+func TestHealthyJoinsLogNoWarning(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		log := new(logLines)
+		New(t, 4, func(n *Node) { n.Log = log }).Settle()
+		if !log.has(0, "node joined") {
+			t.Fatal("the log has no join, want three")
+		}
+		log.mu.Lock()
+		defer log.mu.Unlock()
+		for _, line := range log.all {
+			if strings.Contains(line, `"level":"warn"`) || strings.Contains(line, `"level":"error"`) {
+				t.Errorf("an agent logged %s, want no warning or error", line)
+			}
+		}
+	})
+}
+
+func TestNonVoterRemovesAVoterOnlyIfTheOthersRespond(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 4)
+		voters, at := c.followers(true), c.followers(false)[0]
+		at.Stop() // A node that has just joined may still have pulse connections to all voters.
+		at.Start()
+		c.Settle()
+		voters[0].Crash()
+		if err := at.API().RemoveNode(t.Context(), voters[1].Name, false); err == nil || !strings.Contains(err.Error(), "1 of 2 voters") {
+			t.Fatalf("removing a needed voter = %v, want a refusal that counts 1 of 2 voters", err)
+		}
+		testkit.OK(t, at.API().RemoveNode(t.Context(), voters[0].Name, false))
 	})
 }
 

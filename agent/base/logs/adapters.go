@@ -25,7 +25,7 @@ import (
 //   - A network error becomes a warning, because an unreachable peer requires no action on this node.
 //   - A warning that repeats for the same peer within a minute is logged at debug level. The next one that is shown counts the
 //     repetitions in the field "repeated".
-//   - net.ErrClosed and the errors in quiet are logged at debug level.
+//   - net.ErrClosed, the errors in quiet and the warnings of a healthy join are logged at debug level.
 func HCLog(l zerolog.Logger, quiet ...error) hclog.Logger {
 	il := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Debug, Output: io.Discard})
 	il.RegisterSink(&sink{log: l, quiet: append(quiet, net.ErrClosed)})
@@ -79,7 +79,7 @@ func (s *sink) level(level hclog.Level, msg string, args []any) (zerolog.Level, 
 	default:
 		return zerolog.InfoLevel, 0
 	}
-	if holds(args, s.quiet) { // usher expects these errors, so log them only at debug level.
+	if holds(args, s.quiet) || isRoutine(msg) { // usher expects these lines, so log them only at debug level.
 		return zerolog.DebugLevel, 0
 	}
 	if level == hclog.Error && !network(args) {
@@ -90,6 +90,17 @@ func (s *sink) level(level hclog.Level, msg string, args []any) (zerolog.Level, 
 		return zerolog.DebugLevel, 0
 	}
 	return zerolog.WarnLevel, before
+}
+
+// isRoutine reports whether a warning of Raft describes a normal step of a node that joins or catches up.
+func isRoutine(msg string) bool {
+	switch msg {
+	case "appendEntries rejected, sending older logs": // The leader looks for the end of the follower's log.
+		return true
+	case "found temporary snapshot": // The snapshot is being written.
+		return true
+	}
+	return false
 }
 
 // Std returns a *log.Logger for memberlist and net/http. A line that begins with

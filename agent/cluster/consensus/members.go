@@ -203,10 +203,7 @@ func (s *Store) Answering(ctx context.Context, ids []peer.ID) int {
 	var answer atomic.Int64
 	for _, id := range ids {
 		wg.Go(func() {
-			for id != s.cfg.Self {
-				if _, err := s.pulse.Ask(ctx, id); err == nil {
-					break
-				}
+			for id != s.cfg.Self && !s.responds(ctx, id) {
 				if !pause(ctx, retryFirst) {
 					return
 				}
@@ -216,6 +213,15 @@ func (s *Store) Answering(ctx context.Context, ids []peer.ID) int {
 	}
 	wg.Wait()
 	return int(answer.Load())
+}
+
+func (s *Store) responds(ctx context.Context, id peer.ID) bool {
+	// A non-voter exchanges pulses only with the leader.
+	if !slices.Contains(s.pulseNeeded(), id) {
+		return s.canDial(ctx, id)
+	}
+	_, err := s.pulse.Ask(ctx, id)
+	return err == nil
 }
 
 // InEveryQuorum reports whether this node is a voter among at most two members. A third counts even without a vote, because the

@@ -88,6 +88,7 @@ var errTimeoutNow = errors.New("other nodes may not start an election on this no
 const (
 	rpcTimeout = 10 * time.Second
 	maxPool    = 3
+	startGrace = 10 * time.Second // until failed heartbeats cause a warning, because a node becomes a member before its agent starts
 )
 
 // newTransport starts listening. No request reaches Raft until start is called.
@@ -247,12 +248,16 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress,
 	if heartbeat && !t.local.awaitHeartbeat(id) {
 		return raft.ErrTransportShutdown // skip the heartbeat with an error that does not get logged
 	}
-	for heartbeat {
+	for began := time.Now(); heartbeat; {
 		err := t.call(id, func() error { return t.heartbeat(id, to, req, resp) })
 		if err == nil || !t.local.awaitHeartbeatRetry(id, req.Term) {
 			return err
 		}
-		t.logger.Warn("failed to heartbeat to", "peer", to, "error", err)
+		level := hclog.Warn
+		if time.Since(began) < startGrace {
+			level = hclog.Debug
+		}
+		t.logger.Log(level, "failed to heartbeat to", "peer", to, "error", err)
 	}
 	if err := t.whySilent(); err != nil {
 		return err

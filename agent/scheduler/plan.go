@@ -51,6 +51,7 @@ type input struct {
 	Shared       []fsm.SharedEngine
 	Restart      func(peer.ID) *fsm.Restart // a node's planned restart, or nil; the function may be nil too
 	ReloadsApp   func(*fsm.Task) bool       // see reloadsApp; it may be nil
+	FreesSlot    func(task string) bool     // see freesSlot; it may be nil
 	OwnTasks     bool                       // whether all nodes start their own tasks during a planned restart
 	// LastPaused is when the leader last saw a task paused, for tasks with open occurrences.
 	LastPaused map[string]time.Time
@@ -118,7 +119,10 @@ func newPlanner(in input) *planner {
 	}
 	for _, o := range in.Open {
 		p.open[o.Task] = append(p.open[o.Task], o)
-		if o.State != fsm.OccurrencePending {
+		if o.State == fsm.OccurrencePending {
+			continue
+		}
+		if in.FreesSlot == nil || !in.FreesSlot(o.Task) {
 			p.running[o.Node] = p.running[o.Node].plus(1, o.Engine)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -23,6 +24,13 @@ type slotLimits struct {
 
 func slotLimitsIn(v fsm.View) slotLimits {
 	return slotLimits{Parallel: int(fsm.SchedulerParallel.In(v)), Commands: int(fsm.SchedulerParallelCommands.In(v))}
+}
+
+// freesSlot reports whether a task's attempts give up their slot once they are claimed. The reload of a running app with data does,
+// because it may wait an hour for the app's users, and then only replaces one process with another.
+func freesSlot(v fsm.View, task string) bool {
+	t := v.Task(task)
+	return t != nil && reloadsApp(v, t) && v.Home(v.Library(api.AppsLibrary).ID(), t.Document) != nil
 }
 
 // slotUse counts a node's attempts.

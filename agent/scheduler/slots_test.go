@@ -54,3 +54,30 @@ func TestSecondTaskWaitsForALongOneOnlyIfTheyShareASlot(t *testing.T) {
 		})
 	}
 }
+
+func TestReloadThatWaitsForAnAppsUsersDelaysNoOtherTask(t *testing.T) {
+	for hasData, want := range map[bool]int{true: 1, false: 0} {
+		bubble(t, func(t *testing.T) {
+			c := newClusterAt(t, 1, fsm.LevelSteadyRuns)
+			c.nodes[0].work = busyFor(32 * time.Minute)
+			library := c.must(&fsm.PutOneWriterLibrary{
+				Library: fsm.PutLibrary{Name: "apps", Mode: fsm.ModeFolder, Copies: 1, Least: 1}, Patterns: []string{"*"},
+			}).Revision
+			disk := c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: library, Disk: make([]byte, 16), Folder: "/apps"}).Revision
+			c.must(&fsm.PublishFiles{Library: "apps", Publication: c.staged(library, []uint64{disk}, "sales/app.R")})
+			if hasData {
+				c.must(&fsm.ClaimHome{HomeRequest: fsm.HomeRequest{Node: nodeName(0), Library: library, Document: "sales"}})
+			}
+			c.lead(c.nodes[0])
+			for _, name := range []string{"sales", "other"} {
+				task := one(name)
+				task.Document = name
+				c.put(task)
+				time.Sleep(time.Minute)
+			}
+			if app, other := len(c.launches("sales")), len(c.launches("other")); app != 1 || other != want {
+				t.Errorf("with data = %t: the reload has started %d times and the other task %d times, want 1 and %d", hasData, app, other, want)
+			}
+		})
+	}
+}

@@ -91,7 +91,7 @@ func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 	mine := view.RunsOn(w.cfg.Self)
 	slices.SortFunc(mine, func(a, b *fsm.Occurrence) int { return cmp.Compare(a.Fence, b.Fence) })
 	limits := slotLimitsIn(view)
-	used := w.forgetEnded(mine)
+	used := w.forgetEnded(view, mine)
 	for _, o := range mine {
 		if j := w.jobs[o.Fence]; j != nil {
 			if o.Cancel != "" {
@@ -137,9 +137,9 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 	return t.Program == "" || w.cfg.Programs != nil && slices.Contains(w.cfg.Programs(), t.Program)
 }
 
-// forgetEnded removes jobs that have ended and whose attempts are over in the view. It returns how many are
-// running.
-func (w *worker) forgetEnded(mine []*fsm.Occurrence) slotUse {
+// forgetEnded removes jobs that have ended and whose attempts are over in the view. It returns the slots that the
+// others occupy.
+func (w *worker) forgetEnded(view fsm.View, mine []*fsm.Occurrence) slotUse {
 	held := make(map[uint64]fsm.OccurrenceState, len(mine))
 	for _, o := range mine {
 		held[o.Fence] = o.State
@@ -150,7 +150,9 @@ func (w *worker) forgetEnded(mine []*fsm.Occurrence) slotUse {
 			select {
 			case j.state = <-j.ended:
 			default:
-				running = running.plus(1, j.Engine)
+				if !freesSlot(view, j.Task) {
+					running = running.plus(1, j.Engine)
+				}
 				continue
 			}
 		}

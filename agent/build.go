@@ -83,9 +83,11 @@ func (a *Agent) openGossip(r *running) (err error) {
 		Self: n.Self, Boot: a.guard.Boot.Number, Name: n.Name(), Version: a.opts.Version, Class: a.own.Identity.Class,
 		Advertise: a.advertise, Packets: a.port.Listen(transport.ProtoGossip), Streams: a.port.Listen(transport.ProtoGossipStream),
 		Dial: a.nodes.DialGossip, Contacts: a.nodes.Contacts, PeerOf: remoteID, Delayed: r.store.Delayed, Now: n.Now,
-		VotesWith: r.store.VotesWith, Delivers: transport.Delivers,
-		Large: func() bool { v := n.View(); return consensus.Large(v, len(v.Nodes())) },
-		Log:   logs.For(n.Log, "gossip"), Registerer: a.registry,
+		Delivers: transport.Delivers,
+		Leads:    func(id peer.ID) bool { return id == r.store.Leader() },
+		Votes:    func() bool { return r.store.VotesWith(n.Self) },
+		Large:    func() bool { v := n.View(); return consensus.Large(v, len(v.Nodes())) },
+		Log:      logs.For(n.Log, "gossip"), Registerer: a.registry,
 	})
 	if err != nil {
 		return fmt.Errorf("open gossip: %w", err)

@@ -101,7 +101,11 @@ func (s *scaling) formUsher(ctx context.Context, dir string, times *formTimes, t
 	if !finished || !thenIdle {
 		return nil, err
 	}
-	return s.idleCosts(ctx, c)
+	idle, err = s.idleCosts(ctx, c)
+	if err != nil { // The trials' times are still valid.
+		s.Say("SKIPPED: the cost of the idle cluster: %v", err)
+	}
+	return idle, ctx.Err()
 }
 
 func (s *scaling) formConsul(ctx context.Context, dir string, times *formTimes) error {

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Config holds the parameters of Open. Contacts, Large, Delayed, VotesWith, Delivers, Now and Registerer may be nil.
+// Config holds the parameters of Open. Contacts, Large, Delayed, Leads, Votes, Delivers, Now and Registerer may be nil.
 type Config struct {
 	Self    peer.ID
 	Boot    uint64 // the number of this start of the node; a higher one supersedes lower ones
@@ -48,9 +48,11 @@ type Config struct {
 	// instead of failing. It must not block.
 	Delayed func(peer.ID) bool
 
-	// VotesWith reports whether both this node and the given one are voters. It must not block. Voters keep dialing each other and
-	// report at the full rate, because failed dials and missing reports show that a leader accepts no connections.
-	VotesWith func(peer.ID) bool
+	// Leads reports whether a node is Raft's leader, and Votes whether this one is a voter. They must not block. A leader that accepts
+	// no connections notices that from the voters' missing reports. So voters report at the full rate, and no node sends on a
+	// connection that the leader has dialed.
+	Leads func(peer.ID) bool
+	Votes func() bool
 
 	// Delivers reports whether a connection is known to work, even if its peer is slow. It must not block.
 	Delivers func(net.Conn) bool
@@ -87,8 +89,11 @@ func (c *Config) check() error {
 	if c.Delayed == nil {
 		c.Delayed = func(peer.ID) bool { return false }
 	}
-	if c.VotesWith == nil {
-		c.VotesWith = func(peer.ID) bool { return false }
+	if c.Votes == nil {
+		c.Votes = func() bool { return false }
+	}
+	if c.Leads == nil {
+		c.Leads = func(peer.ID) bool { return false }
 	}
 	if c.Delivers == nil {
 		c.Delivers = func(net.Conn) bool { return false }

@@ -47,7 +47,7 @@ type node struct {
 	joins     atomic.Int32 // number of dials made by address only, without a node ID
 	ahead     atomic.Int64 // offset from synctest's clock
 	large     atomic.Bool  // the result of Config.Large
-	votes     atomic.Bool  // the result of Config.VotesWith
+	allLead   atomic.Bool  // the result of Config.Leads
 	dials     atomic.Int32 // for packets
 	exchanges atomic.Int32 // dials for streams
 	hung      sync.Map     // the connections whose writes are dropped after a call of hang
@@ -124,7 +124,7 @@ func (nd *node) config() Config {
 		Self: nd.id, Boot: nd.boot, Name: nd.host.Name(), Version: "1.2.3", Class: peer.ClassServer,
 		Advertise: nd.advertise, Packets: listen(packetPort), Streams: listen(streamPort),
 		Dial: nd.dial, PeerOf: nd.c.peerOf, Contacts: nd.known, Large: nd.large.Load,
-		Delivers: delivers, VotesWith: func(peer.ID) bool { return nd.votes.Load() },
+		Delivers: delivers, Leads: func(peer.ID) bool { return nd.allLead.Load() },
 		Now: func() time.Time { return time.Now().Add(time.Duration(nd.ahead.Load())) },
 		Log: zerolog.Nop(),
 	}

@@ -265,6 +265,13 @@ func (j *joiner) takeExchange() bool {
 	return true
 }
 
+// returnExchange undoes takeExchange.
+func (j *joiner) returnExchange() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.refilledAt = j.refilledAt.Add(-exchangeInterval)
+}
+
 // syncWith exchanges state with a member because of a suspicion.
 func (j *joiner) syncWith(ctx context.Context, p peer.Peer) {
 	allowed := j.takeExchange()
@@ -276,6 +283,8 @@ func (j *joiner) syncWith(ctx context.Context, p peer.Peer) {
 	conn, err := j.m.cfg.Dial(ctx, p.ID, p.Addr, true)
 	if err == nil {
 		err = j.exchangeState(ctx, conn)
+	} else {
+		j.returnExchange() // A node that is cut off needs its exchanges when the network recovers.
 	}
 	if err != nil {
 		j.m.log.Debug().Err(err).Str(logs.Peer, string(p.ID)).Msg("cannot exchange state with the peer")

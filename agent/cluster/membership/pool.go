@@ -168,7 +168,7 @@ type sender struct {
 	queue     chan item
 	reconnect chan struct{}
 	repair    chan struct{}
-	working   atomic.Bool // the last write succeeded
+	working   atomic.Bool // the last write succeeded, and the peer has not been doubted since
 	kept      bool        // this sender keeps its idle connection for the long timeout; see keptSenders
 
 	// Only the run goroutine uses the fields below.
@@ -223,6 +223,7 @@ func (s *sender) run() {
 			s.disconnect()
 			s.backoff, s.retryAt = 0, time.Time{}
 		case <-s.repair:
+			s.working.Store(false)
 			s.dropIfBroken()
 			s.backoff, s.retryAt = 0, time.Time{}
 		case <-idle.C:
@@ -282,7 +283,7 @@ func (s *sender) write(items []item) (lost string) {
 	if conn == nil {
 		return lost
 	}
-	if conn == s.conn && !s.offered && s.pool.shares(s.to.id) {
+	if conn == s.conn && !s.offered && s.pool.large.Load() {
 		// The offer comes first, so that the response to a probe can already use it.
 		s.frames, s.offered = append(appendFrame(nil, []byte(offerPacket)), s.frames...), true
 	}
@@ -320,9 +321,10 @@ func (s *sender) dropIfBroken() {
 
 // connection returns the connection for the next write, or the reason why there is none.
 func (s *sender) connection() (conn net.Conn, lost string) {
-	// If both nodes have dialed, the one with the higher ID gives up its connection.
-	if s.conn == nil || s.pool.cfg.Self > s.to.id {
-		if theirs := s.pool.offeredBy(s.to.id); theirs != nil {
+	if theirs := s.pool.offeredBy(s.to.id); theirs != nil {
+		// If both nodes have a working connection, the one with the higher ID gives up its own.
+		hasOwn := s.conn != nil && s.pool.cfg.Delivers(s.conn)
+		if !hasOwn || s.pool.cfg.Self > s.to.id {
 			s.disconnect()
 			return theirs, ""
 		}

@@ -39,7 +39,7 @@ func testPool(t *testing.T, fn func(t *testing.T, b *poolTest)) {
 		if b.metrics, err = newMetrics(nil); err != nil {
 			t.Fatal(err)
 		}
-		cfg := Config{Log: zerolog.Nop(), Delivers: delivers, VotesWith: func(peer.ID) bool { return false }}
+		cfg := Config{Log: zerolog.Nop(), Delivers: delivers, Leads: func(peer.ID) bool { return false }}
 		cfg.Dial = func(ctx context.Context, _ peer.ID, addr string, _ bool) (net.Conn, error) {
 			b.dials.Add(1)
 			return b.a.DialContext(ctx, "tcp", addr)

@@ -132,7 +132,7 @@ type storedReport struct {
 
 func newReports(c Config, nodes func() int, m *metrics) *reports {
 	r := &reports{
-		self: c.Self, boot: c.Boot, now: c.Now, nodes: nodes, metrics: m, votes: func() bool { return c.VotesWith(c.Self) },
+		self: c.Self, boot: c.Boot, now: c.Now, nodes: nodes, metrics: m, votes: c.Votes,
 		news: make(chan struct{}, 1), byNode: make(map[peer.ID]storedReport),
 	}
 	r.urgent, r.forwardNow, r.fresh = make(chan struct{}, 1), make(chan struct{}, 1), map[peer.ID][]byte{}

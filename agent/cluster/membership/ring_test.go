@@ -62,7 +62,7 @@ func TestSuspectNodeIsDialedByFewNodes(t *testing.T) {
 	bubble(t, 12, func(t *testing.T, c *cluster) {
 		for _, nd := range c.nodes {
 			nd.large.Store(true)
-			nd.votes.Store(true) // so that each has its own connection
+			nd.allLead.Store(true) // so that each has its own connection
 		}
 		time.Sleep(time.Minute) // until each node has probed all others
 		suspect, others := c.nodes[0], c.nodes[1:]
@@ -293,7 +293,7 @@ func TestOnlyAnIdleNonvoterOfALargeClusterReportsLessOften(t *testing.T) {
 		m, err := newMetrics(nil)
 		testkit.OK(t, err)
 		now := time.Unix(1e9, 0)
-		cfg := Config{Self: ownID, Boot: 1, Now: func() time.Time { return now }, VotesWith: func(peer.ID) bool { return tc.votes }}
+		cfg := Config{Self: ownID, Boot: 1, Now: func() time.Time { return now }, Votes: func() bool { return tc.votes }}
 		r := newReports(cfg, func() int { return 40 }, m)
 		r.onRing.Store(!tc.small)
 		for second := range 12 {

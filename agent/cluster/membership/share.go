@@ -26,7 +26,7 @@ func (o *offers) add(id peer.ID, conn net.Conn)    { o.byNode.Store(id, conn) }
 func (o *offers) remove(id peer.ID, conn net.Conn) { o.byNode.CompareAndDelete(id, conn) }
 
 // shares reports whether this node saves handshakes with the given one.
-func (p *pool) shares(id peer.ID) bool { return p.large.Load() && !p.cfg.VotesWith(id) }
+func (p *pool) shares(id peer.ID) bool { return p.large.Load() && !p.cfg.Leads(id) }
 
 // offeredBy returns a working connection that a node has dialed and that this one may send on, or nil.
 func (p *pool) offeredBy(id peer.ID) net.Conn {

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -56,12 +57,12 @@ func TestDelayedPacketsCauseFewNewConnections(t *testing.T) {
 	})
 }
 
-func TestPairSharesOneConnectionUnlessBothVote(t *testing.T) {
+func TestPairSharesOneConnectionExceptTowardTheLeader(t *testing.T) {
 	const n = 4
 	largeBubble(t, n, func(t *testing.T, c *cluster) {
 		for _, perPair := range []int{1, 2, 1} {
 			for _, nd := range c.nodes {
-				nd.votes.Store(perPair == 2)
+				nd.allLead.Store(perPair == 2)
 			}
 			c.probeAll()
 			if got, want := c.net.Conns(), perPair*n*(n-1); got != want || !c.agree(c.nodes) {
@@ -91,6 +92,24 @@ func TestOnlyAnOfferedConnectionThatWorksIsShared(t *testing.T) {
 			synctest.Wait()
 			if got := nd.m.transport.pool.offeredBy(other.id) != nil; got != step.want {
 				t.Errorf("%s: shared = %t, want %t", step.name, got, step.want)
+			}
+		}
+	})
+}
+
+func TestHungConnectionGivesWayToAnOfferedOne(t *testing.T) {
+	largeBubble(t, 2, func(t *testing.T, c *cluster) {
+		lower := slices.MinFunc(c.nodes, func(a, b *node) int { return cmp.Compare(a.id, b.id) })
+		for _, nd := range c.nodes {
+			nd.allLead.Store(true) // so that both dial
+		}
+		c.probeAll()
+		lower.allLead.Store(false)
+		lower.hang()
+		for range 50 {
+			time.Sleep(100 * time.Millisecond)
+			if score := lower.m.list.GetHealthScore(); score != 0 {
+				t.Fatalf("%d probes have failed, want none", score)
 			}
 		}
 	})

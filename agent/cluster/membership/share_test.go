@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -33,6 +34,7 @@ func (c *cluster) probeAll() {
 }
 
 func TestDelayedPacketsCauseFewNewConnections(t *testing.T) {
+	testtier.Cluster(t, "it runs sixteen nodes for minutes")
 	const lasts = time.Minute
 	largeBubble(t, 16, func(t *testing.T, c *cluster) {
 		for _, nd := range c.nodes {
@@ -130,6 +132,7 @@ func TestNewsOpensFewConnections(t *testing.T) {
 }
 
 func TestLargeClusterHealsAfterPartition(t *testing.T) {
+	testtier.Cluster(t, "it runs ten nodes for a minute")
 	largeBubble(t, 10, func(t *testing.T, c *cluster) {
 		lost, rest := c.nodes[0], c.nodes[1:]
 		c.net.Isolate(lost.host)

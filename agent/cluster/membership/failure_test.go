@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -264,6 +267,22 @@ func TestConnectionThroughAHungProxyIsReplaced(t *testing.T) {
 		}
 		c.nodes[0].hang()
 		c.within(c.failureLimit(), "replaced", c.nodes[0].hasWorkingPacketConn)
+	})
+}
+
+func TestOnlyLastingIsolationIsLoggedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		m := &Membership{log: zerolog.New(&log)}
+		m.peers.Store(new([]peer.Peer))
+		j := newJoiner(m)
+		for round, want := range []int{0, 0, 1, 1} {
+			j.warnIfIsolated(1)
+			if got := strings.Count(log.String(), "no contact responds"); got != want {
+				t.Errorf("%d warnings after round %d, want %d", got, round, want)
+			}
+			time.Sleep(isolationGrace / 2)
+		}
 	})
 }
 

@@ -22,6 +22,7 @@ const (
 	maxConcurrentJoins   = 4                      // the first successful join discovers most other nodes
 	maxSuspectSyncs      = 8                      // concurrent state exchanges with suspect peers
 	refuteDelay          = 500 * time.Millisecond // time for a suspect node to learn of the suspicion and refute it
+	isolationGrace       = 10 * time.Second       // time for a node that has just joined to start its agent
 	recheckDelay         = 3 * time.Second        // time for a refutation to reach all nodes
 )
 
@@ -43,7 +44,8 @@ type joiner struct {
 	mu          sync.Mutex
 	idByContact map[string]peer.ID // the authenticated identity found at each address
 	reached     int                // contacts reached in this round
-	isolated    bool               // the last round reached no node, so a further failure is not logged again
+	isolated    bool               // the last round reached no node
+	warnAt      time.Time          // when the isolation is to be logged; zero once it has been
 	memberAddrs map[string]bool    // the addresses of the members in the peer list that indexed points to
 	indexed     *[]peer.Peer
 	refilledAt  time.Time // when all of suspicionBurst is available again
@@ -312,6 +314,10 @@ func (j *joiner) warnIfIsolated(tried int) {
 		return p.ID != j.m.cfg.Self && isMember(p)
 	})
 	if isolated && !j.isolated {
+		j.warnAt = time.Now().Add(isolationGrace)
+	}
+	if isDue := !j.warnAt.IsZero() && !time.Now().Before(j.warnAt); isolated && isDue {
+		j.warnAt = time.Time{}
 		j.m.log.Warn().Int("contacts", tried).Msg("no contact responds and no member is known; will retry; if their addresses have " +
 			"changed, restart with --join and a new address")
 	}

@@ -171,8 +171,9 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 // repairAfter checks the connection to a peer whose status has changed.
 func (m *Membership) repairAfter(t transition, peers []peer.Peer) {
 	leftToOthers := t.is.Status == peer.StatusSuspect && !m.attendsTo(peers, t.is.ID)
+	failsOrReturns := t.is.Status == peer.StatusFailed || t.was.Status == peer.StatusFailed
 	switch {
-	case t.is.Status == peer.StatusFailed && !m.reports.onRing.Load():
+	case failsOrReturns && !m.reports.onRing.Load():
 		// A failed node gets no further probes, so dropIfBroken would not notice a hung proxy.
 		m.transport.pool.reconnect(t.is.ID)
 	case t.stale() && !leftToOthers:

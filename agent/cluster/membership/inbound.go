@@ -112,7 +112,8 @@ func (in *inbound) servePackets(conn net.Conn, id peer.ID) {
 		defer func() { _ = in.closeConn(conn) }()
 		defer in.forgetPacketConn(conn, id)
 		defer in.offers.remove(id, conn)
-		if err := in.readPackets(conn, id); err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
+		err := in.readPackets(conn, id)
+		if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
 			in.log.Debug().Err(err).Str(logs.Peer, string(id)).Msg("gossip connection ended")
 		}
 	})

@@ -201,6 +201,29 @@ func TestShortPartitionHealsAtOnce(t *testing.T) {
 	})
 }
 
+func TestJoinEndsTheBackoffOnBothSides(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *cluster) {
+		c.settle()
+		a, b := c.nodes[0], c.nodes[1]
+		// No one listens at this port, so each dial starts a backoff.
+		dials := func() int32 {
+			synctest.Wait()
+			before := a.dials.Load() + b.dials.Load()
+			for from, to := range map[*node]*node{a: b, b: a} {
+				testkit.OK(t, from.m.transport.pool.send(endpoint{to.id, to.host.IP() + ":1"}, []byte("x")))
+			}
+			synctest.Wait()
+			return a.dials.Load() + b.dials.Load() - before
+		}
+		got := []int32{dials(), dials()}
+		testkit.OK(t, newJoiner(a.m).join(t.Context(), b.advertise))
+		got = append(got, dials(), dials())
+		if want := []int32{2, 0, 2, 0}; !slices.Equal(got, want) {
+			t.Errorf("dials for two packets before a join and two after it = %v, want %v", got, want)
+		}
+	})
+}
+
 func TestFailedNodeIsForgottenAfterADay(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle()

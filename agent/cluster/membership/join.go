@@ -185,6 +185,7 @@ func (j *joiner) join(ctx context.Context, contact string) error {
 		j.mu.Lock()
 		j.idByContact[contact] = id
 		j.mu.Unlock()
+		j.m.transport.pool.noteContact(id)
 		if j.alive(id) {
 			return conn.Close()
 		}

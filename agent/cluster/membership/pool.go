@@ -113,6 +113,10 @@ func (p *pool) repair(id peer.ID) { p.forSenders(id, func(s *sender) { signal(s.
 // reconnect is like repair, but closes the connection in any case.
 func (p *pool) reconnect(id peer.ID) { p.forSenders(id, func(s *sender) { signal(s.reconnect) }) }
 
+// noteContact lets the next dial to a node skip its backoff. When a partition heals, the first exchange of states makes both sides
+// refute their failure. If those few packets were dropped, the nodes would stay failed until the next round of joins.
+func (p *pool) noteContact(id peer.ID) { p.forSenders(id, func(s *sender) { s.contacted.Store(true) }) }
+
 func (p *pool) forSenders(id peer.ID, do func(*sender)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -168,6 +172,7 @@ type sender struct {
 	queue     chan item
 	reconnect chan struct{}
 	repair    chan struct{}
+	contacted atomic.Bool // see noteContact
 	working   atomic.Bool // the last write succeeded, and the peer has not been doubted since
 	kept      bool        // this sender keeps its idle connection for the long timeout; see keptSenders
 
@@ -332,7 +337,8 @@ func (s *sender) connection() (conn net.Conn, lost string) {
 	if s.conn != nil {
 		return s.conn, ""
 	}
-	if time.Now().Before(s.retryAt) {
+	contacted := s.contacted.Swap(false)
+	if !contacted && time.Now().Before(s.retryAt) {
 		return nil, droppedBackoff
 	}
 	if err := s.connect(); err != nil {

@@ -62,7 +62,12 @@ func openTransport(cfg Config, b *addressBook, m *metrics, noteActivity func()) 
 		open: make(map[net.Conn]bool), byPeer: make(map[peer.ID][]net.Conn), offers: &f.pool.offers,
 	}
 	f.accept.Go(func() { f.in.accept(cfg.Packets, f.in.servePackets) })
-	f.accept.Go(func() { f.in.accept(cfg.Streams, f.in.serveStream) })
+	f.accept.Go(func() {
+		f.in.accept(cfg.Streams, func(conn net.Conn, from peer.ID) {
+			f.pool.noteContact(from)
+			f.in.serveStream(conn, from)
+		})
+	})
 	return f
 }
 

@@ -68,7 +68,8 @@ func scale(ctx context.Context, args []string, out, progress io.Writer) (err err
 	if s.time < time.Second {
 		return fmt.Errorf("%w: --time is at least 1s", report.ErrUsage)
 	}
-	if tooFew := s.together != 0 && s.together <= consulServers; tooFew || s.trials < 1 || s.group < 0 {
+	tooFew := s.together != 0 && s.together <= consulServers
+	if tooFew || s.trials < 1 || s.group < 0 {
 		return fmt.Errorf("%w: --together is 0 or above %d, and --trials and --group are positive", report.ErrUsage, consulServers)
 	}
 	table := report.Table{Left: 1, Head: costHead("nodes")}

@@ -309,7 +309,8 @@ func documents(names []string) []string {
 
 // truncate returns at most the first n elements of s, or nil if there are none.
 func truncate[E any](s []E, n int) []E {
-	if n = min(n, len(s)); n == 0 {
+	n = min(n, len(s))
+	if n == 0 {
 		return nil
 	}
 	return s[:n:n]

@@ -144,6 +144,7 @@ func (in *inbound) readDialed(conn net.Conn) {
 	for {
 		packet, err := readFrame(conn)
 		if err != nil {
+			in.log.Debug().Err(err).Stringer(logs.Addr, conn.RemoteAddr()).Msg("dialed gossip connection ended")
 			return
 		}
 		in.deliver(packet, conn)

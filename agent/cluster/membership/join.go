@@ -286,12 +286,20 @@ func (j *joiner) syncWith(ctx context.Context, p peer.Peer) {
 	conn, err := j.m.cfg.Dial(ctx, p.ID, p.Addr, true)
 	if err == nil {
 		err = j.exchangeState(ctx, conn)
-	} else {
-		j.returnExchange() // A node that is cut off needs its exchanges when the network recovers.
+	} else if connectFailed(err) {
+		// A node that is cut off needs its exchanges when the network recovers. A handshake that timed out is not refunded, because
+		// an overloaded cluster would then start more of them.
+		j.returnExchange()
 	}
 	if err != nil {
 		j.m.log.Debug().Err(err).Str(logs.Peer, string(p.ID)).Msg("cannot exchange state with the peer")
 	}
+}
+
+// connectFailed reports whether a dial failed before it had a TCP connection.
+func connectFailed(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "dial"
 }
 
 // stillSuspect gives a peer time to refute the suspicion, and reports whether it is still suspect afterwards.

@@ -19,8 +19,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// The data set in the directory sales is replaced again and again, by uploads and by runs with and without declared files, while disks
-// fill up and agents stop. The test checks that:
+// The data set in the directory sales is replaced again and again, by uploads, by runs with and without declared files, and by a person
+// during a run, while disks fill up and agents stop. The test checks that:
 //
 //   - a node that is not writing the set has exactly one whole generation of it, whenever a reader could look;
 //   - a node that cannot get a generation says so, and still receives unrelated files;
@@ -52,6 +52,8 @@ func TestDataSetStaysWhole(t *testing.T) {
 		"a confirmed mass deletion":         {true, setRound{how: byPlainRun, files: 24, pause: 20 * time.Second}},
 		"a mass deletion that is put back":  {true, setRound{how: byPlainRun, files: 24, deleteFirst: true, putBack: true}},
 		"a declared mass deletion":          {true, setRound{how: byDeclaredRun, files: 24, deleteFirst: true, pause: 20 * time.Second}},
+		"a person who deletes first":        {true, setRound{how: byPlainRun, person: true, files: 4, deleteFirst: true, pace: 6 * time.Second}},
+		"a person who deletes last":         {true, setRound{how: byPlainRun, person: true, files: 4, pause: 5 * time.Second}},
 		"an invalid name":                   {true, setRound{how: byPlainRun, files: 4, badName: true}},
 		"a declared invalid name":           {true, setRound{how: byDeclaredRun, files: 4, badName: true}},
 	} {
@@ -80,6 +82,8 @@ type setRound struct {
 	full, restart          bool          // what happens to another node meanwhile
 	killed                 bool          // the agent of a declared run stops halfway
 	badName, putBack       bool
+	person                 bool          // the run is a program that changes nothing, and a person replaces the set meanwhile
+	pace                   time.Duration // between the person's files
 }
 
 // setModel is a model whose users replace one data set.
@@ -127,6 +131,8 @@ func (m *setModel) randomRound() setRound {
 	}
 	r.badName = r.how != byUpload && rarely()
 	r.killed = r.how == byDeclaredRun && rarely()
+	looksLikeOneChange := r.pause < stableDeleted && !r.badName && !r.sameNames
+	r.person = r.how == byPlainRun && looksLikeOneChange && often()
 	return r
 }
 
@@ -242,7 +248,7 @@ func (m *setModel) checkBehind(writer, full *machine, run *fsm.Occurrence) {
 
 // runOn replaces the data set in a run, as the scheduler would. It reports whether the new generation is published in the end.
 func (m *setModel) runOn(n *machine, r setRound, old, set map[string]string) bool {
-	var cfg RunConfig
+	cfg := RunConfig{Program: r.person}
 	if r.how == byDeclaredRun {
 		cfg.Writes = []string{"documents/sales/*"}
 	}
@@ -252,7 +258,12 @@ func (m *setModel) runOn(n *machine, r setRound, old, set map[string]string) boo
 	n.tick()
 	steps := []func(){func() {
 		for path, text := range set {
-			n.write(path, text)
+			if r.person {
+				saveAsPerson(m.t, n.dir, path, text)
+				m.wait(r.pace)
+			} else {
+				n.write(path, text)
+			}
 		}
 	}, func() {
 		for path := range old {

@@ -193,7 +193,7 @@ func TestUndeclaredProgramHoldsBackNoDeliveryAndNamesTheRest(t *testing.T) {
 		a.write("d/dump.sql", "half")
 		saveAsPerson(t, a.dir, "d/notes.sql", "saved")
 		saveAsPerson(t, a.dir, "d/Notes 10:30.sql", "an invalid name")
-		sleepAndSettle(10 * time.Second)
+		sleepAndSettle(15 * time.Second)
 		b.wantFiles("d/notes.sql", "saved", "d/dump.sql", "")
 		if got := a.held(b); !slices.Equal(got, []string{"d/dump.sql t local"}) {
 			t.Errorf("the node holds back %q, want only the program's file", got)
@@ -203,6 +203,26 @@ func TestUndeclaredProgramHoldsBackNoDeliveryAndNamesTheRest(t *testing.T) {
 		}
 		b.wantFiles("d/dump.sql", "half")
 	})
+}
+
+func TestDeliveryDoesNotWaitForUnrelatedDeletions(t *testing.T) {
+	for name, consume := range map[string]func(*machine){
+		"an earlier deletion": func(m *machine) { m.unlink("in/1.csv"); sleepAndSettle(20 * time.Second) },
+		"another kind":        func(m *machine) { m.unlink("in/1.xml") },
+		"a move":              func(m *machine) { m.move("in/1.csv", "in/1.done") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSharedFolders(t, []string{"in/1.csv", "first", "in/1.xml", "<first/>"}, func(t *testing.T, a, b *machine) {
+				defer a.beginProgram().Close(false)
+				outside := t.TempDir() // The file exists first, because a reused inode number would look like a rename.
+				saveAsPerson(t, outside, "2.csv", "second")
+				consume(a)
+				testkit.OK(t, os.Rename(filepath.Join(outside, "2.csv"), a.at("in/2.csv")))
+				sleepAndSettle(15 * time.Second)
+				b.wantFiles("in/1.csv", "first", "in/1.xml", "<first/>", "in/2.csv", "second")
+			})
+		})
+	}
 }
 
 func TestRefusedEditNeverRepeatsAProgram(t *testing.T) {

@@ -14,7 +14,8 @@ import (
 // A scan sees the replacement of a data set as unrelated deletions and new files. If one half were published alone, other nodes would
 // have both sets or neither. So the watcher publishes together:
 //
-//   - what changes during a run that does not declare its files, once that run's work has ended, except for deliveries;
+//   - what changes during a run that does not declare its files, once that run's work has ended, except for deliveries that
+//     replace nothing;
 //   - the deletions that needed confirmation, and the changed files of the same kind;
 //   - any other deletion in a directory, and the files of the same kind that change at about the same time.
 
@@ -43,6 +44,7 @@ type membership struct {
 	held     bool      // it waits for a run that is still working
 	heldFor  string    // the task of that run
 	delivery bool      // it is a new file of another owner, made while only programs ran
+	replaces bool      // it would be a delivery, but waits for the deletions that came with it
 	heldAt   time.Time // when it was last held
 	foreign  bool      // no run that has ended waits for it
 	guarded  bool      // it is part of a replacement that has needed confirmation
@@ -108,7 +110,7 @@ func (w *watcher) markRuns(whole, now time.Time) {
 			run.closed = now
 		}
 	}
-	byDir := map[string][]*pendingChange{}
+	var deliveries []*pendingChange // those that may be part of a data set
 	for path, s := range w.seen {
 		s.reserved, s.held, s.foreign = r.isReserved(path), false, false
 		i := slices.IndexFunc(r.changes.windows, func(run *runWindow) bool { return run.includes(s.since) })
@@ -117,17 +119,56 @@ func (w *watcher) markRuns(whole, now time.Time) {
 			_, s.delivery = w.f.OfOtherOwner(path)
 		}
 		// A run that is about to overwrite a file cannot begin until that is published.
-		if s.isAlone() || s.delivery || slices.ContainsFunc(r.changes.starting, func(p *runFiles) bool { return p.mayWrite(path) }) {
+		isAwaited := slices.ContainsFunc(r.changes.starting, func(p *runFiles) bool { return p.mayWrite(path) })
+		if s.isAlone() || s.delivery || isAwaited {
 			s.run = time.Time{}
 		} else if i >= 0 && s.run.IsZero() {
 			s.run = r.changes.windows[i].began
 		}
+		if s.mayReplace() && !isAwaited && !r.isWritten(path, nil) { // A declared run can put back only what is published.
+			deliveries = append(deliveries, s)
+		}
+	}
+	holdReplacements(deliveries, w.seen, r.changes.windows, now)
+	byDir := map[string][]*pendingChange{}
+	for path, s := range w.seen {
 		if !s.run.IsZero() {
 			byDir[topOf(path)] = append(byDir[topOf(path)], s)
 		}
 	}
 	for _, all := range byDir {
 		holdForRuns(all, r.changes.windows, now)
+	}
+}
+
+// mayReplace reports whether a change is a delivery that can be part of a data set.
+func (s *pendingChange) mayReplace() bool {
+	fitsASet := !s.isAlone() && !s.badName && topOf(s.Path) != ""
+	return s.delivery && fitsASet
+}
+
+// holdReplacements keeps a data set whole if a person replaces it during a run. A deletion has no owner, so it waits for the run. The
+// deliveries of the same kind and about the same time must then wait with it, or other nodes would have both sets.
+func holdReplacements(deliveries []*pendingChange, seen map[string]*pendingChange, windows []*runWindow, now time.Time) {
+	latest := map[string]*pendingChange{} // by kind: the last step of a replacement
+	for path, s := range seen {
+		isDeleted := s.Gone && s.scans > 1 && !s.survives // The first scan has not looked for a rename yet.
+		if s.run.IsZero() || !isDeleted && !s.replaces {
+			continue
+		}
+		if last := latest[kindOf(path)]; last == nil || s.since.After(last.since) {
+			latest[kindOf(path)] = s
+		}
+	}
+	working := slices.IndexFunc(windows, func(run *runWindow) bool { return run.ended.IsZero() })
+	for _, s := range deliveries {
+		isRecent := now.Sub(s.since) < stableDeleted && now.Sub(s.first) < maxUnstable
+		switch last := latest[kindOf(s.Path)]; {
+		case last != nil && s.first.Sub(last.since) <= stableDeleted:
+			s.delivery, s.replaces, s.run = false, true, last.run
+		case working >= 0 && isRecent: // The deletions may still follow.
+			s.held, s.heldAt, s.heldFor = true, now, windows[working].task
+		}
 	}
 }
 

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
-	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -30,7 +30,11 @@ func slotLimitsIn(v fsm.View) slotLimits {
 // because it may wait an hour for the app's users, and then only replaces one process with another.
 func freesSlot(v fsm.View, task string) bool {
 	t := v.Task(task)
-	return t != nil && reloadsApp(v, t) && v.Home(v.Library(api.AppsLibrary).ID(), t.Document) != nil
+	if t == nil || !reloadsApp(v, t) {
+		return false
+	}
+	// The home is in the library for data, whose name each node can configure.
+	return slices.ContainsFunc(v.Libraries(), func(l *fsm.Library) bool { return v.Home(l.ID(), t.Document) != nil })
 }
 
 // slotUse counts a node's attempts.

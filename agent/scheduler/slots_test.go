@@ -60,13 +60,15 @@ func TestReloadThatWaitsForAnAppsUsersDelaysNoOtherTask(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			c := newClusterAt(t, 1, fsm.LevelSteadyRuns)
 			c.nodes[0].work = busyFor(32 * time.Minute)
-			library := c.must(&fsm.PutOneWriterLibrary{
-				Library: fsm.PutLibrary{Name: "apps", Mode: fsm.ModeFolder, Copies: 1, Least: 1}, Patterns: []string{"*"},
-			}).Revision
+			library := c.must(&fsm.PutLibrary{Name: "apps", Mode: fsm.ModePublish, Copies: 1, Least: 1}).Revision
 			disk := c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: library, Disk: make([]byte, 16), Folder: "/apps"}).Revision
 			c.must(&fsm.PublishFiles{Library: "apps", Publication: c.staged(library, []uint64{disk}, "sales/app.R")})
+			data := c.must(&fsm.PutOneWriterLibrary{
+				Library: fsm.PutLibrary{Name: "app-data", Mode: fsm.ModeFolder, Copies: 1, Least: 1}, Patterns: []string{"*"},
+			}).Revision
+			c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: data, Disk: make([]byte, 16), Folder: "/app-data"})
 			if hasData {
-				c.must(&fsm.ClaimHome{HomeRequest: fsm.HomeRequest{Node: nodeName(0), Library: library, Document: "sales"}})
+				c.must(&fsm.ClaimHome{HomeRequest: fsm.HomeRequest{Node: nodeName(0), Library: data, Document: "sales"}})
 			}
 			c.lead(c.nodes[0])
 			for _, name := range []string{"sales", "other"} {

@@ -141,12 +141,14 @@ func duplicate(s rawio.Socket) (fd int, err error) {
 
 // keepAlive makes the kernel detect a dead peer after timeout, even while sent data is unacknowledged.
 func keepAlive(nc net.Conn, timeout time.Duration) {
-	tc := tcpBelow(nc)
-	if tc == nil {
+	socket := tcpBelow(nc)
+	if socket == nil {
 		return
 	}
-	_ = tc.SetKeepAliveConfig(keepAliveConfig())
-	raw, err := tc.SyscallConn()
+	if tc, ok := socket.(*net.TCPConn); ok { // The others inherit their listener's keep-alive.
+		_ = tc.SetKeepAliveConfig(keepAliveConfig())
+	}
+	raw, err := socket.SyscallConn()
 	if err != nil {
 		return
 	}

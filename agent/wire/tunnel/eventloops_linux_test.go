@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/transport/rawio"
 )
 
 const canPoll = true
@@ -103,11 +104,22 @@ func TestClientGetsLastMessagesAfterWriteToEngineFails(t *testing.T) {
 func TestTCPUserTimeoutFollowsTunnelTimeout(t *testing.T) {
 	g := Open(nil)
 	defer g.Close()
-	_, client := sockets(t)
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	testkit.OK(t, err)
+	ln, err = rawio.NewListener(ln) // as in the door
+	testkit.OK(t, err)
+	defer ln.Close()
+	browser, err := net.Dial("tcp", ln.Addr().String())
+	testkit.OK(t, err)
+	defer browser.Close()
+	client, err := ln.Accept()
+	testkit.OK(t, err)
 	server, _ := sockets(t)
 	g.Start(Config{Client: wrapped{client}, Server: wrapped{server}, Patience: 5 * time.Minute}, nil)
-	if got := option(t, server, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT); got != 300_000 {
-		t.Errorf("TCP_USER_TIMEOUT is %d ms, want 300000", got)
+	for end, nc := range map[string]net.Conn{"client": client, "server": server} {
+		if got := option(t, nc, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT); got != 300_000 {
+			t.Errorf("the %s's TCP_USER_TIMEOUT is %d ms, want 300000", end, got)
+		}
 	}
 }
 
@@ -182,7 +194,7 @@ func TestKernelWatchesBothConnections(t *testing.T) {
 
 func option(t *testing.T, nc net.Conn, level, name int) int {
 	t.Helper()
-	raw, err := nc.(*net.TCPConn).SyscallConn()
+	raw, err := nc.(rawio.Socket).SyscallConn()
 	testkit.OK(t, err)
 	var got int
 	if cerr := raw.Control(func(fd uintptr) {

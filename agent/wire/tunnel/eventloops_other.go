@@ -16,7 +16,7 @@ func (*eventLoops) close() {}
 
 // keepAlive makes the kernel detect a dead peer. Only Linux has a timeout for unacknowledged data.
 func keepAlive(nc net.Conn, _ time.Duration) {
-	if tc := tcpBelow(nc); tc != nil {
+	if tc, ok := tcpBelow(nc).(*net.TCPConn); ok {
 		_ = tc.SetKeepAliveConfig(keepAliveConfig())
 	}
 }

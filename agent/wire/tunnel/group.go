@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/ushercluster/usher/transport/rawio"
 )
 
 const (
@@ -95,10 +97,10 @@ func plain(nc net.Conn) net.Conn {
 }
 
 // tcpBelow returns the TCP connection that nc is, or wraps as *tls.Conn does, or nil.
-func tcpBelow(nc net.Conn) *net.TCPConn {
+func tcpBelow(nc net.Conn) rawio.Socket {
 	for {
-		if tc, ok := nc.(*net.TCPConn); ok {
-			return tc
+		if socket, ok := rawio.AsSocket(nc); ok {
+			return socket
 		}
 		w, ok := nc.(interface{ NetConn() net.Conn })
 		if !ok {

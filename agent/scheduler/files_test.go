@@ -361,3 +361,21 @@ func TestReloadOfADeployedAppRunsOnEveryEngine(t *testing.T) {
 		})
 	}
 }
+
+func TestRunTriesAnotherNodeBeforeItWaitsLongForItsFiles(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for name, test := range map[string]struct {
+		attempts int
+		history  []fsm.Attempt
+		want     time.Duration
+	}{
+		"the first attempt": {3, nil, 0},
+		"a retry":           {3, []fsm.Attempt{{Started: fsm.StampOf(now.Add(-time.Minute))}}, 59 * time.Minute},
+		"the only attempt":  {1, nil, time.Hour},
+	} {
+		task := &fsm.Task{Attempts: test.attempts, CatchUp: time.Hour}
+		if got := patienceOf(task, &fsm.Occurrence{History: test.history}, now); got != test.want {
+			t.Errorf("%s waits for %s, want %s", name, got, test.want)
+		}
+	}
+}

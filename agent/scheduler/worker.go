@@ -174,13 +174,21 @@ func (w *worker) newJob(v fsm.View, o *fsm.Occurrence, t *fsm.Task) *job {
 		j.Document, j.Timeout, j.Zone = t.Document, t.Timeout, ZoneOf(v, t)
 		j.Action, j.Call, j.Program, j.Values = t.Action, t.Call, t.Program, o.Values
 		j.Files, j.Earlier, j.Dependent = filesOf(v, t), earlierRuns(v, t), isDependent(o)
-		j.Patience = t.CatchUp
-		if i := slices.IndexFunc(o.History, func(a fsm.Attempt) bool { return a.Started != 0 }); i >= 0 { // All attempts share it.
-			j.Patience -= v.At().Sub(o.History[i].Started.Time())
-		}
+		j.Patience = patienceOf(t, o, v.At())
 	}
 	j.log = w.log.With().Str(logs.Task, j.Task).Time(logs.Due, j.Due).Int(logs.Attempt, j.Attempt).Str(logs.Engine, j.Engine).Logger()
 	return j
+}
+
+// patienceOf returns the Job.Patience of a run's current attempt. All attempts share the task's catch-up time.
+func patienceOf(t *fsm.Task, o *fsm.Occurrence, now time.Time) time.Duration {
+	if i := slices.IndexFunc(o.History, func(a fsm.Attempt) bool { return a.Started != 0 }); i >= 0 {
+		return t.CatchUp - now.Sub(o.History[i].Started.Time())
+	}
+	if t.Attempts > 1 { // The retry goes to another node if there is one, where the files may be ready.
+		return 0
+	}
+	return t.CatchUp
 }
 
 // startJob runs a job in a goroutine.

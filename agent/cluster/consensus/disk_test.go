@@ -464,3 +464,21 @@ func TestNodeWithHungDiskIsNotReelected(t *testing.T) {
 		c.leader("")
 	})
 }
+
+func TestLeaderWithAHangingDiskBlamesNoOtherNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		l.slow.Store(int64(40 * time.Second))
+		for second := range 30 {
+			go func() { _, _ = l.store.Apply(t.Context(), set("log.level", "debug")) }()
+			go func() { _, _ = l.store.Apply(t.Context(), set("log.level", "warn")) }()
+			time.Sleep(time.Second)
+			if got := l.store.Unreachable(func(peer.ID) FailedDials { return FailedDials{} }); len(got) > 0 {
+				t.Errorf("after %d s, it reports %v as unreachable, want none", second+1, got)
+			}
+		}
+		l.slow.Store(0)
+		time.Sleep(time.Minute)
+	})
+}

@@ -206,9 +206,11 @@ type watchedMembers struct {
 func (s *Store) Unreachable(dials func(peer.ID) FailedDials) []peer.ID {
 	st := s.Status()
 	var needed []peer.ID
-	if st.IsLeader {
+	switch {
+	case s.diskHangs(): // This node sends no heartbeats, and Raft may be too blocked to notice that another has taken over.
+	case st.IsLeader:
 		needed = slices.Concat(st.Voters, st.Nonvoters)
-	} else if st.Quorum() {
+	case st.Quorum():
 		needed = []peer.ID{st.Leader}
 	}
 	w, now := &s.watched, time.Now()

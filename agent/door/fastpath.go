@@ -182,7 +182,7 @@ func (x *fastPath) enter(id session.ID, e *session.LocalEngine, addr session.Cli
 	if e == nil {
 		return false
 	}
-	if health, _ := e.Health(); health == peer.Dead {
+	if health, _ := e.Health(); health == peer.Dead || health == peer.Unhealthy && e.IsBroken() {
 		// The slow path decides whether the session waits for a restart or moves.
 		return false
 	}

@@ -1,6 +1,7 @@
 package door
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"math"
@@ -218,6 +219,9 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	}
 	defer leave()
 	l, f := d.owner.BeginRequest(ctx, c)
+	if f != nil && f.CircuitOpenFor > 0 {
+		return cmp.Or(d.leaveIfBroken(c, q, p.req.set), f)
+	}
 	if f == nil {
 		f = d.restoreState(ctx, l, c, p.req.set, q.Header)
 	}
@@ -240,11 +244,22 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 			d.reportEngine(e.ID, err)
 		}
 		l.Fail(p.outcome(f), p.req.source(), f.Sent)
+		if f.Refusal == session.RefusedLost {
+			return cmp.Or(d.leaveIfBroken(c, q, p.req.set), f)
+		}
 		return f
 	}
 	l.Responded(isNotFound(resp.Status))
 	if resp.Header["X-Usher-Waiting"] == nil { // The engine's page for a document that is starting is neither a success nor a failure.
 		l.RateEngine(c, resp.Status)
+	}
+	if resp.Status >= http.StatusInternalServerError {
+		f = d.leaveIfBroken(c, q, p.req.set)
+	}
+	if f != nil {
+		_ = resp.Body.Close() // another engine will respond
+		l.End()
+		return f
 	}
 	conn.setPin(e.Pool, resp.Pinned)
 	if f := l.TakeSeat(ctx, c); f != nil {
@@ -430,7 +445,7 @@ func (a attempt) nextAction() (action, *page.Problem) {
 	case session.RefusedUnreachable:
 		return giveUp, page.OwnerUnreachable
 	case session.RefusedUnhealthy, session.RefusedDraining, session.RefusedFull:
-		return moveSession, page.NoEngine // The owner did not have the session and could not open it, so try another engine.
+		return moveSession, page.NoEngine // The owner has dropped the session or could not open it, so try another engine.
 	}
 	return giveUp, page.Internal
 }

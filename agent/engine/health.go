@@ -32,6 +32,7 @@ type healthState struct {
 	busy     bool      // the last probe timed out; the engine may otherwise be fine
 	blocked  bool      // it has been busy since its last good probe, or may have been before the first
 	silent   time.Time // since when no connection has been accepted or refused; zero if one has
+	failing  time.Time // since when every probe has got a wrong response or a closed connection; zero if the last has not
 	accepted time.Time // when the engine last accepted a connection
 	err      string    // why the last probe or dial failed; empty after a good probe
 	probed   bool      // at least one probe has finished
@@ -60,6 +61,11 @@ func newHealthState(now time.Time) healthState {
 func (m healthState) next(saw evidence, err string, now time.Time, t Timing) healthState {
 	if m.silent = cmp.Or(m.silent, now); saw != sawSilence {
 		m.silent = time.Time{}
+	}
+	if saw == sawBadProbe {
+		m.failing = cmp.Or(m.failing, now)
+	} else if saw != sawConnection {
+		m.failing = time.Time{}
 	}
 	switch saw {
 	case sawRefusal:
@@ -108,6 +114,16 @@ func (e *Engine) Silent() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.state.longSilent(e.now(), e.timing)
+}
+
+// FailingFor returns how long an unhealthy engine has been failing its probes without being slow or unreachable, or 0.
+func (e *Engine) FailingFor() time.Duration {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.state.health != peer.Unhealthy || e.state.failing.IsZero() {
+		return 0
+	}
+	return e.now().Sub(e.state.failing)
 }
 
 func (m healthState) withHealth(h peer.Health, now time.Time) healthState {

@@ -26,7 +26,7 @@ const (
 	RefusedDead        Refusal = "engine_dead"      // the engine refuses connections
 	RefusedLost        Refusal = "engine_lost"      // the connection closed without a response
 	RefusedBusy        Refusal = "engine_busy"      // the engine does not accept connections in time
-	RefusedUnhealthy   Refusal = "engine_unhealthy" // only when a session opens
+	RefusedUnhealthy   Refusal = "engine_unhealthy" // when a session opens, or must leave a broken engine
 	RefusedDraining    Refusal = "draining"         // only when a session opens
 	RefusedFull        Refusal = "full"             // only when a session opens
 	RefusedEnded       Refusal = "ended"            // the session was idle too long, or was closed

@@ -36,6 +36,9 @@ func (h *Handle) MaxSessions() int { return h.current.Load().MaxSessions() }
 // HostHeader implements session.Engine.
 func (h *Handle) HostHeader() string { return h.current.Load().HostHeader() }
 
+// FailingFor implements session.Probed.
+func (h *Handle) FailingFor() time.Duration { return h.current.Load().FailingFor() }
+
 // Silent implements session.Remote.
 func (h *Handle) Silent() bool { return h.current.Load().Silent() }
 

@@ -1,0 +1,40 @@
+package session
+
+import (
+	"time"
+
+	"github.com/ushercluster/usher/agent/door/ending"
+)
+
+// brokenAfter is the least time for which a broken engine has failed its probes. It lets an application restart behind its own proxy.
+const brokenAfter = 20 * time.Second
+
+// Probed is an Engine that can tell failed probes from late ones.
+type Probed interface {
+	// FailingFor returns how long the engine has been failing its probes without being slow or unreachable, or 0.
+	FailingFor() time.Duration
+}
+
+// IsBroken reports whether the engine accepts connections, but has been failing its probes for long.
+func (e *LocalEngine) IsBroken() bool {
+	probed, canTell := e.Engine.(Probed)
+	return canTell && probed.FailingFor() >= max(brokenAfter, e.limits(e.Name()).FailAfter)
+}
+
+// DropBroken drops a session on a broken engine, so that it can continue elsewhere. It returns false if the session has a WebSocket,
+// which shows that its work is alive.
+func (o *Owner) DropBroken(id ID, e *LocalEngine) bool {
+	s := o.table.shard(id)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.rows[id]
+	if r == nil || r.Engine != e {
+		return true
+	}
+	if len(r.sockets) > 0 {
+		return false
+	}
+	s.remove(r)
+	o.table.reportEnd(r, ending.EngineUnavailable)
+	return true
+}

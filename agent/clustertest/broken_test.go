@@ -27,6 +27,7 @@ func TestUserLeavesAServerOnlyIfItFailsItsProbesAndTheirRequest(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newSharedCluster(t, 2, 2)
+				c.spec.Settings = map[string]string{"engine.health_probe": "/health"}
 				c.share()
 				owner, other := c.owner()
 				users, method := []browser{c.userOn("wiki", owner), c.userOn("wiki", other)}, http.MethodGet

@@ -104,6 +104,19 @@ func TestStartingOverAlsoSetsStoredCopiesAndDataAside(t *testing.T) {
 	}
 }
 
+func TestEngineStaysDisabledWhileItMayHaveAnEarlierClustersApps(t *testing.T) {
+	for cause, libraries := range map[string]any{
+		"move all its files away": api.List[api.Library]{Items: []api.Library{{Name: "apps"}}},
+		"the cause":               refused(409, api.CodeConflict, "the cause", ""),
+	} {
+		p := newPackaged(t, "")
+		p.agent.on("GET /v1/libraries", libraries)
+		p.host.AppsFolder = filepath.Join(t.TempDir(), strings.Repeat("a", 250)) // The name has no room for a suffix.
+		testkit.OK(t, os.MkdirAll(filepath.Join(p.host.AppsFolder, "payroll"), 0o700))
+		p.expect(t, "join --start --apps 10.0.0.1", command.ExitFailed, cause, "<disable usher-apps>", "stays disabled")
+	}
+}
+
 func TestJoinWarnsIfThePortForHTTPSIsTaken(t *testing.T) {
 	p := newPackaged(t, "")
 	p.busy = ":443"

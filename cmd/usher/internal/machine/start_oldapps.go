@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/engine/apps"
@@ -32,6 +33,9 @@ func (s *starter) setOldAppsAside(ctx context.Context, g *command.Progress) erro
 		}
 	}
 	libraries, err := s.clusterLibraries(ctx, g)
+	if err != nil && s.isNew {
+		return s.disableApps(ctx, err)
+	}
 	if err == nil && s.hasOldApps(libraries) {
 		data := filepath.Join(filepath.Dir(s.AppsFolder), api.AppDataLibrary)
 		if own, marked := isReplica(data, libraries); marked && !own {
@@ -105,11 +109,21 @@ func (s *starter) renameFolders(ctx context.Context, g *command.Progress, dirs [
 	suffix := ".before-" + s.Now().UTC().Format("20060102T150405Z")
 	for _, dir := range slices.Backward(dirs) { // The folder for apps comes last, because another attempt would need its marker.
 		if err := os.Rename(dir, dir+suffix); err != nil {
-			return fmt.Errorf("%s is from an earlier cluster; move all its files away, also the hidden ones: %w", dir, err)
+			return s.disableApps(ctx, fmt.Errorf("%s is from an earlier cluster; move all its files away, also the hidden ones: %w", dir, err))
 		}
 	}
 	g.Done()
 	fmt.Fprintf(s.Stderr, "warning: this machine had apps that the cluster has not deployed, and none is served until you deploy it again. "+
 		"These folders now end in %s: %s\n", suffix, strings.Join(dirs, ", "))
 	return nil
+}
+
+// disableApps keeps the next reboot from serving apps that may be an earlier cluster's. It returns cause, with the outcome added.
+func (s *starter) disableApps(ctx context.Context, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute) // The cause may be an interrupt.
+	defer cancel()
+	if err := s.Manage(ctx, "disable", appsUnit); err != nil {
+		return fmt.Errorf("%w; disable %s, or a reboot serves the old apps: %w", cause, appsUnit, err)
+	}
+	return fmt.Errorf("%w; %s stays disabled until you run usher service start --apps", cause, appsUnit)
 }

@@ -66,7 +66,7 @@ func TestReloadThatWaitsForAnAppsUsersDelaysNoOtherTask(t *testing.T) {
 			data := c.must(&fsm.PutOneWriterLibrary{
 				Library: fsm.PutLibrary{Name: "app-data", Mode: fsm.ModeFolder, Copies: 1, Least: 1}, Patterns: []string{"*"},
 			}).Revision
-			c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: data, Disk: make([]byte, 16), Folder: "/app-data"})
+			c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: data, Disk: []byte("the disk of data"), Folder: "/app-data"})
 			if hasData {
 				c.must(&fsm.ClaimHome{HomeRequest: fsm.HomeRequest{Node: nodeName(0), Library: data, Document: "sales"}})
 			}

@@ -470,9 +470,11 @@ func TestLeaderWithAHangingDiskBlamesNoOtherNode(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
 		l.slow.Store(int64(40 * time.Second))
-		for second := range 30 {
+		for range 3 { // The first write goes on in the background. A later one blocks Raft's loop, so that it cannot step down.
 			go func() { _, _ = l.store.Apply(t.Context(), set("log.level", "debug")) }()
-			go func() { _, _ = l.store.Apply(t.Context(), set("log.level", "warn")) }()
+			time.Sleep(50 * time.Millisecond)
+		}
+		for second := range 30 {
 			time.Sleep(time.Second)
 			if got := l.store.Unreachable(func(peer.ID) FailedDials { return FailedDials{} }); len(got) > 0 {
 				t.Errorf("after %d s, it reports %v as unreachable, want none", second+1, got)

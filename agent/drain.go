@@ -114,7 +114,13 @@ func (d *drainer) due() (func(session.Info) bool, ending.Reason) {
 	}
 	if d.isOverdue(n) {
 		d.restart.NoteDeadline()
-		return func(s session.Info) bool { return !d.keeps(v, s) && !slices.ContainsFunc(s.Documents, d.homes.IsStuck) }, ending.Drained
+		postponed := d.exitAwaitsRun(v)
+		return func(s session.Info) bool {
+			if postponed && !d.blocksHome(s) { // A home cannot wait, because it admits no new users until it has moved.
+				return false
+			}
+			return !d.keeps(v, s) && !slices.ContainsFunc(s.Documents, d.homes.IsStuck)
+		}, ending.Drained
 	}
 	tabsOnly := slices.DeleteFunc(v.EnginesAt(n), func(name string) bool {
 		withNode := n.State == peer.StateDraining && !v.IsShared(name)

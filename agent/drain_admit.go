@@ -20,14 +20,22 @@ func (d *drainer) keepsEngine(v fsm.View, name string) bool {
 	if planned := v.Restart(d.Self); planned == nil || !planned.Exit {
 		return false
 	}
-	runsApps := slices.ContainsFunc(d.restart.Engines(), func(e *engine.Engine) bool { return e.Name() == name && e.RunsApps() })
-	restartsToo := runsApps && !v.KeepsApps(d.Self)
+	restartsToo := d.runsApps(name) && !v.KeepsApps(d.Self)
 	return !restartsToo && d.directory().KeepsWork(peer.MakeEngineID(d.Self, name))
+}
+
+func (d *drainer) runsApps(name string) bool {
+	return slices.ContainsFunc(d.restart.Engines(), func(e *engine.Engine) bool { return e.Name() == name && e.RunsApps() })
 }
 
 // keeps reports whether a session outlasts this node's drain. One that holds a document's home here must end, so that the home can move.
 func (d *drainer) keeps(v fsm.View, s session.Info) bool {
-	return d.keepsEngine(v, s.Engine.Name()) && !slices.ContainsFunc(s.Documents, func(document string) bool {
+	return d.keepsEngine(v, s.Engine.Name()) && !d.blocksHome(s)
+}
+
+// blocksHome reports whether a session uses a document whose home must leave this node.
+func (d *drainer) blocksHome(s session.Info) bool {
+	return slices.ContainsFunc(s.Documents, func(document string) bool {
 		home := d.homes.Route(document)
 		return home != nil && home.Node == d.Self && !d.homes.Stays(document)
 	})
@@ -84,7 +92,8 @@ func (d *drainer) stillWaits(v fsm.View) bool {
 		d.admitting.Store(n.State == peer.StateActive)
 		return false
 	}
-	if complete := d.drained(v, n.Modified) && len(v.RunsOn(d.Self)) == 0; complete || d.isOverdue(n) {
+	complete := d.drained(v, n.Modified) && len(v.RunsOn(d.Self)) == 0
+	if complete || d.isOverdue(n) && !d.exitAwaitsRun(v) {
 		d.admitting.Store(false)
 	}
 	return d.admitting.Load()
@@ -93,4 +102,13 @@ func (d *drainer) stillWaits(v fsm.View) bool {
 // isOverdue reports whether the deadline of the node's drain has passed.
 func (d *drainer) isOverdue(n *fsm.Node) bool {
 	return n.State == peer.StateDraining && n.StateUntil != 0 && !d.Now().Before(n.StateUntil.Time())
+}
+
+// exitAwaitsRun reports whether a planned restart has to wait for a run, so that turning users away would gain nothing. The reload of
+// an app does not count, because it may itself be waiting for those users.
+func (d *drainer) exitAwaitsRun(v fsm.View) bool {
+	if planned := v.Restart(d.Self); planned == nil || !planned.Exit {
+		return false
+	}
+	return slices.ContainsFunc(v.RunsOn(d.Self), func(o *fsm.Occurrence) bool { return !d.runsApps(o.Engine) })
 }

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,5 +39,28 @@ func TestNodeKeepsItsOwnTasksWhileItsRestartWaitsForPages(t *testing.T) {
 				t.Errorf("the run due %s went to the restarting node, want another", o.Due.Time())
 			}
 		}
+	})
+}
+
+func TestOnlyNodeServesUsersWhileARunOutlastsTheDeadlineOfItsRestart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, func(n *Node) { n.Binary = new(fakeBinary) })
+		ctx, n := t.Context(), c.Node(1)
+		listen(t, n, "127.0.0.1:3000", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { pause(r.Context(), time.Minute) }))
+		c.succeeds(n.API().PutTask(ctx, "late", api.TaskSpec{HTTP: &api.HTTPCall{URL: "http://127.0.0.1:3000/"}, Triggers: []string{"external"}}))
+		user := c.NewBrowser(n)
+		user.Get("/doc/sales")
+		user.Get("/doc/sales")
+		c.succeeds(n.API().Restart(ctx, n.Name, api.RestartSpec{Deadline: api.Duration(20 * time.Second)}))
+		time.Sleep(10 * time.Second)
+		c.succeeds(n.API().RunTask(ctx, "late"))
+		time.Sleep(50 * time.Second)
+		for name, b := range map[string]browser{"an earlier user": user, "a new user": c.NewBrowser(n)} {
+			if got := b.Get("/doc/sales"); got.status != http.StatusOK {
+				t.Errorf("after the deadline, %s got %v, want status 200", name, got)
+			}
+		}
+		testkit.OK(t, n.Ended())
 	})
 }

@@ -105,9 +105,6 @@ type process struct {
 	stop    context.CancelCauseFunc
 	dir     string // its own directory in processesDir
 
-	pages    context.Context // ends when the process must lose its WebSockets; see stopTimers
-	endPages context.CancelFunc
-
 	lacksFolder bool   // it has started without a data folder, and could not use one that is created later
 	kept        string // names the deployed files that it does not run with, because the app has changed them
 	large       bool   // it has come close to its memory limit

@@ -6,7 +6,6 @@ import os
 import pathlib
 import runpy
 import sys
-import tempfile
 import threading
 
 script: pathlib.Path = pathlib.Path(sys.argv[2]).resolve()
@@ -56,23 +55,6 @@ if own:  # Add the app's secrets to st.secrets. A secrets.toml would put them on
             os.environ.update(own)  # Streamlit copies the values of secrets.toml into the environment.
 
     Secrets._parse = with_own
-
-# A page that reruns itself would delay a planned stop to its limit. Each page gets one more run, which may save the result of the last.
-with contextlib.suppress(ImportError, AttributeError):
-    from streamlit.runtime.scriptrunner import ScriptRunContext
-
-    begin_run = ScriptRunContext.reset
-    had_last_run: "set[str]" = set()
-
-    def begin_unless_stopping(context: ScriptRunContext, *arguments: object, **options: object) -> None:
-        if context.session_id in had_last_run:
-            print("usher: a page is not rerun, because the process is stopping", flush=True)
-            sys.exit()  # This ends only the script's thread.
-        if pathlib.Path(tempfile.gettempdir(), "usher-stopping").exists():
-            had_last_run.add(context.session_id)
-        begin_run(context, *arguments, **options)
-
-    ScriptRunContext.reset = begin_unless_stopping
 # Streamlit does not wait for these threads when it exits.
 report_work(lambda: any(thread.name == "ScriptRunner.scriptThread" for thread in threading.enumerate()))
 require_engine()

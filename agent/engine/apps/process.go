@@ -106,7 +106,6 @@ func (s *Server) start(a *app, v *version) *process {
 	s.serial++
 	p := &process{app: a, version: v, number: s.serial, secret: rand.Text(), stop: stop, probeNow: make(chan struct{}, 1)}
 	p.dir = filepath.Join(s.o.StateDir, processesDir, strconv.Itoa(p.number))
-	p.pages, p.endPages = context.WithCancel(context.Background())
 	p.atRoot = s.secrets.Hosts[a.name] != ""
 	s.room -= a.size
 	p.used = a.used // A new process inherits the app's idle time, so that deployments do not keep an unused app running.

@@ -173,8 +173,6 @@ func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 			v.limitCaching(resp.Header)
 			if conn, ok := resp.Body.(io.ReadWriteCloser); ok && resp.StatusCode == http.StatusSwitchingProtocols {
 				resp.Body = watchedSocket{conn, v.process}
-				forget := context.AfterFunc(v.process.pages, func() { _ = conn.Close() })
-				context.AfterFunc(v.Context(), func() { forget() })
 			} else if v.getsResumeScript() {
 				return resume.AppendScript(resp, v.Request)
 			}

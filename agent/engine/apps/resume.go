@@ -1,7 +1,6 @@
 package apps
 
 import (
-	"context"
 	"net/http"
 
 	"github.com/coder/websocket"
@@ -34,7 +33,6 @@ func (s *Server) holdPage(w http.ResponseWriter, v *visit) {
 	})
 	switch {
 	case err == nil:
-		defer context.AfterFunc(v.process.pages, func() { _ = socket.CloseNow() })()
 		s.pages.Hold(s.pagesCtx, w, v.Request, resume.Session{
 			Owner: v.owner(), Socket: socket, Texts: resumeTexts(v), Received: func() { v.process.received.Store(true) },
 		})

@@ -21,15 +21,9 @@ const (
 	restFor   = 250 * time.Millisecond // how long a process must be at rest, because a click reaches its handler only after a moment
 	chattyFor = 5 * time.Second        // after this time, messages from open pages no longer prolong the wait
 	quietFor  = 2 * time.Second        // how long it must not have computed, because work in the background pauses for the disk or the network
-	timersFor = 15 * time.Second       // after this time, the timers of open pages may start no further work
-
-	// timerShare is the share of a core from which a process is taken to compute a result for a page, which must then stay open.
-	timerShare = 0.5
 
 	// workingFile exists in a process's temporary directory while its launcher knows of work that no request shows.
 	workingFile = "usher-working"
-	// stoppingFile, in the same place, tells a launcher that timersFor has passed.
-	stoppingFile = "usher-stopping"
 )
 
 const interruptedText = "a process was stopped while it was still working, so its result may be lost or incomplete"
@@ -81,9 +75,6 @@ func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
 			return false
 		}
 		rested = atRest
-		if !atRest && time.Since(p.stopped) >= timersFor {
-			s.stopTimers(limit, p, out)
-		}
 	}
 	return ctx.Err() == nil
 }
@@ -95,28 +86,8 @@ func (s *Server) isAtRest(ctx context.Context, p *process) bool {
 	if _, err := os.Lstat(filepath.Join(p.dir, "tmp", workingFile)); works || err == nil {
 		return false
 	}
-	return s.responds(ctx, p)
-}
-
-func (s *Server) responds(ctx context.Context, p *process) bool {
 	_, _, err := s.call(ctx, p, http.MethodGet, engine.DefaultPrefix+"health", nil, nil)
 	return err == nil
-}
-
-// stopTimers keeps a page that refreshes itself from using up the whole wait, during which the app serves no one. Shiny's timers end with
-// their page, and its work in progress does not. Other frameworks would abort that work, so they keep their pages.
-func (s *Server) stopTimers(ctx context.Context, p *process, out *output) {
-	// The app controls this directory, and Mkdir follows no link. After an error, the wait is only longer.
-	_ = os.Mkdir(filepath.Join(p.dir, "tmp", stoppingFile), 0o700)
-	if !isShiny(p.version.Kind) || p.pages.Err() != nil || !s.responds(ctx, p) {
-		return
-	}
-	var ticks bool
-	s.locked(func() { ticks = p.open > 0 && p.unanswered == 0 && p.share < timerShare })
-	if ticks {
-		out.note("closing the open pages, whose timers may keep the process busy")
-		p.endPages()
-	}
 }
 
 // finisher counts the requests to which a process has not begun to respond. It lets a request go on after its client has left, because the

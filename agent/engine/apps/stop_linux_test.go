@@ -73,7 +73,10 @@ app.callback(Output("out", "children"), Input("add", "n_clicks"), prevent_initia
 		{"voila", "import voila, ipywidgets, ipykernel", "index.ipynb", notebook},
 	} {
 		t.Run(tt.kind, func(t *testing.T) {
-			skipWithoutFramework(t, tt.kind, tt.check)
+			command := standardKinds()[tt.kind].Command
+			if err := exec.CommandContext(t.Context(), command[0], command[1], tt.check).Run(); err != nil {
+				t.Skipf("%s: %v", tt.check, err)
+			}
 			r := openRealApp(t, fstest.MapFS{tt.file: {Data: []byte(tt.code)}, settingsFile: {Data: []byte("data: true\nkind: " + tt.kind)}})
 			r.addLibrary()
 			r.saveDuring("deployment", func() { r.write("a/version", "v2") }, nil)
@@ -81,50 +84,6 @@ app.callback(Output("out", "children"), Input("add", "n_clicks"), prevent_initia
 			r.saveDuring("drain", r.disconnect, func() { r.order("unload", `{"document": "a"}`) })
 		})
 	}
-}
-
-func TestRealPageThatRefreshesItselfLetsItsProcessComeToRest(t *testing.T) {
-	testtier.E2E(t, "needs Chromium and the frameworks")
-	const shiny = `library(shiny)
-cpu <- function() sum(proc.time()[1:2])
-shinyApp(fluidPage(textOutput("out")), function(input, output) output$out <- renderText({
-  on.exit(invalidateLater(700))
-  began <- cpu()
-  while (cpu() - began < 0.3) NULL
-  "Live"
-}))`
-	const streamlit = "import streamlit, time\nstreamlit.write('Live')\ntime.sleep(2)\nstreamlit.rerun()\n"
-	for _, tt := range []struct{ kind, settings, check, file, code string }{
-		{"shiny-r", "", "library(shiny)", "app.R", shiny},
-		{"shiny-r", "resume: false", "library(shiny)", "app.R", shiny},
-		{"streamlit", "", "import streamlit", "app.py", streamlit},
-	} {
-		t.Run(tt.kind, func(t *testing.T) {
-			skipWithoutFramework(t, tt.kind, tt.check)
-			r := openRealApp(t, fstest.MapFS{tt.file: {Data: []byte(tt.code)}, settingsFile: {Data: []byte("data: true\n" + tt.settings)}})
-			r.addLibrary()
-			r.openTab("Live")
-			var p *process
-			r.s.locked(func() { p = r.s.apps["a"].sessions["ada"].process })
-			r.write("a/version", "v2")
-			r.until("the exit", func() bool { return hasLogged(p, "stopped") })
-			if hasLogged(p, interruptedText) {
-				t.Error("the process was stopped at the limit, want it to come to rest")
-			}
-		})
-	}
-}
-
-func skipWithoutFramework(t *testing.T, kind, check string) {
-	command := standardKinds()[kind].Command
-	if err := exec.CommandContext(t.Context(), command[0], command[1], check).Run(); err != nil {
-		t.Skipf("%s: %v", check, err)
-	}
-}
-
-// hasLogged reports whether the engine has noted a text about a process.
-func hasLogged(p *process, text string) bool {
-	return strings.Contains(fmt.Sprint(p.app.log.last(engine.MaxLogLines)), fmt.Sprintf("[%d] usher: %s", p.number, text))
 }
 
 // order makes a call of the engine API, as the agent does.
@@ -144,7 +103,9 @@ func (r *realApp) saveDuring(cause string, stop, repeat func()) {
 	r.s.locked(func() { p = r.s.apps["a"].sessions["ada"].process })
 	data := r.s.dataFolder(p.app)
 	saved := func() string { b, _ := os.ReadFile(filepath.Join(data, "saved")); return string(b) }
-	logged := func(text string) bool { return hasLogged(p, text) }
+	logged := func(text string) bool {
+		return strings.Contains(fmt.Sprint(p.app.log.last(engine.MaxLogLines)), fmt.Sprintf("[%d] usher: %s", p.number, text))
+	}
 	r.until("the page's connection and the save", func() bool {
 		if saved() == "" { // A click is lost if the page has not connected yet.
 			r.eval(tab, addButton+".click()")

@@ -52,8 +52,8 @@ func TestDataSetStaysWhole(t *testing.T) {
 		"a confirmed mass deletion":         {true, setRound{how: byPlainRun, files: 24, pause: 20 * time.Second}},
 		"a mass deletion that is put back":  {true, setRound{how: byPlainRun, files: 24, deleteFirst: true, putBack: true}},
 		"a declared mass deletion":          {true, setRound{how: byDeclaredRun, files: 24, deleteFirst: true, pause: 20 * time.Second}},
-		"a person who deletes first":        {true, setRound{how: byPlainRun, person: true, files: 4, deleteFirst: true, pace: 6 * time.Second}},
-		"a person who deletes last":         {true, setRound{how: byPlainRun, person: true, files: 4, pause: 5 * time.Second}},
+		"a person who deletes first":        {true, setRound{how: byPlainRun, person: true, files: 12, deleteFirst: true, pace: 7 * time.Second}},
+		"a person who deletes last":         {true, setRound{how: byPlainRun, person: true, files: 4, pace: 7 * time.Second}},
 		"an invalid name":                   {true, setRound{how: byPlainRun, files: 4, badName: true}},
 		"a declared invalid name":           {true, setRound{how: byDeclaredRun, files: 4, badName: true}},
 	} {
@@ -131,7 +131,7 @@ func (m *setModel) randomRound() setRound {
 	}
 	r.badName = r.how != byUpload && rarely()
 	r.killed = r.how == byDeclaredRun && rarely()
-	looksLikeOneChange := r.pause < stableDeleted && !r.badName && !r.sameNames
+	looksLikeOneChange := (r.deleteFirst || r.pause < stableDeleted) && !r.badName && !r.sameNames
 	r.person = r.how == byPlainRun && looksLikeOneChange && often()
 	return r
 }

@@ -207,7 +207,7 @@ func TestUndeclaredProgramHoldsBackNoDeliveryAndNamesTheRest(t *testing.T) {
 
 func TestDeliveryDoesNotWaitForUnrelatedDeletions(t *testing.T) {
 	for name, consume := range map[string]func(*machine){
-		"an earlier deletion": func(m *machine) { m.unlink("in/1.csv"); sleepAndSettle(20 * time.Second) },
+		"an earlier deletion": func(m *machine) { m.unlink("in/1.csv"); sleepAndSettle(70 * time.Second) },
 		"another kind":        func(m *machine) { m.unlink("in/1.xml") },
 		"a move":              func(m *machine) { m.move("in/1.csv", "in/1.done") },
 	} {
@@ -223,6 +223,20 @@ func TestDeliveryDoesNotWaitForUnrelatedDeletions(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPersonsReplacementOutsideAllFoldersWaitsWholeForAProgram(t *testing.T) {
+	withSharedFolders(t, []string{"1.csv", "old"}, func(t *testing.T, a, b *machine) {
+		run := a.beginProgram()
+		saveAsPerson(t, a.dir, "2.csv", "the new one")
+		a.unlink("1.csv")
+		sleepAndSettle(2 * time.Minute)
+		b.wantFiles("1.csv", "old", "2.csv", "")
+		_, err := a.endProgram(run, true, false)
+		testkit.OK(t, err)
+		sleepAndSettle(time.Second)
+		b.wantFiles("1.csv", "", "2.csv", "the new one")
+	})
 }
 
 func TestRefusedEditNeverRepeatsAProgram(t *testing.T) {

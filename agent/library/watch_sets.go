@@ -1,6 +1,7 @@
 package library
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"path"
@@ -18,6 +19,9 @@ import (
 //     replace nothing;
 //   - the deletions that needed confirmation, and the changed files of the same kind;
 //   - any other deletion in a directory, and the files of the same kind that change at about the same time.
+
+// maxDeliveryWait lets a delivery that replaces nothing reach other nodes within a minute.
+const maxDeliveryWait = 50 * time.Second
 
 // kindOf returns what the files of a data set have in common: their top-level directory and their extension.
 func kindOf(name string) string { return topOf(name) + "/" + path.Ext(name) }
@@ -142,31 +146,42 @@ func (w *watcher) markRuns(whole, now time.Time) {
 }
 
 // mayReplace reports whether a change is a delivery that can be part of a data set.
-func (s *pendingChange) mayReplace() bool {
-	fitsASet := !s.isAlone() && !s.badName && topOf(s.Path) != ""
-	return s.delivery && fitsASet
+func (s *pendingChange) mayReplace() bool { return s.delivery && !s.isAlone() && !s.badName }
+
+// replacedUntil returns the time until which new files of the same kind belong with a change that waits for a run, or zero.
+func (s *pendingChange) replacedUntil() time.Time {
+	switch {
+	case s.run.IsZero():
+	case s.replaces:
+		return s.since.Add(stableDeleted)
+	case s.Gone && s.scans > 1 && !s.survives: // The first scan has not looked for a rename yet.
+		return s.since.Add(maxUnstable)
+	}
+	return time.Time{}
 }
 
 // holdReplacements keeps a data set whole if a person replaces it during a run. A deletion has no owner, so it waits for the run. The
 // deliveries of the same kind and about the same time must then wait with it, or other nodes would have both sets.
 func holdReplacements(deliveries []*pendingChange, seen map[string]*pendingChange, windows []*runWindow, now time.Time) {
-	latest := map[string]*pendingChange{} // by kind: the last step of a replacement
+	type activity struct{ delivered, replacedUntil, run time.Time }
+	kinds := map[string]*activity{}
+	for _, s := range deliveries {
+		kind := cmp.Or(kinds[kindOf(s.Path)], &activity{})
+		kinds[kindOf(s.Path)], kind.delivered = kind, later(kind.delivered, s.since)
+	}
 	for path, s := range seen {
-		isDeleted := s.Gone && s.scans > 1 && !s.survives // The first scan has not looked for a rename yet.
-		if s.run.IsZero() || !isDeleted && !s.replaces {
-			continue
-		}
-		if last := latest[kindOf(path)]; last == nil || s.since.After(last.since) {
-			latest[kindOf(path)] = s
+		if kind := kinds[kindOf(path)]; kind != nil && s.replacedUntil().After(kind.replacedUntil) {
+			kind.replacedUntil, kind.run = s.replacedUntil(), s.run
 		}
 	}
 	working := slices.IndexFunc(windows, func(run *runWindow) bool { return run.ended.IsZero() })
 	for _, s := range deliveries {
-		isRecent := now.Sub(s.since) < stableDeleted && now.Sub(s.first) < maxUnstable
-		switch last := latest[kindOf(s.Path)]; {
-		case last != nil && s.first.Sub(last.since) <= stableDeleted:
-			s.delivery, s.replaces, s.run = false, true, last.run
-		case working >= 0 && isRecent: // The deletions may still follow.
+		kind := kinds[kindOf(s.Path)]
+		deletionsMayFollow := now.Sub(kind.delivered) < stableDeleted && now.Sub(s.first) < maxDeliveryWait
+		switch {
+		case s.first.Before(kind.replacedUntil):
+			s.delivery, s.replaces, s.run = false, true, kind.run
+		case working >= 0 && deletionsMayFollow:
 			s.held, s.heldAt, s.heldFor = true, now, windows[working].task
 		}
 	}

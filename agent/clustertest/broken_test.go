@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"net/http"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,18 +12,34 @@ import (
 
 func TestUserLeavesAServerOnlyIfItFailsItsProbesAndTheirRequest(t *testing.T) {
 	t.Parallel()
+	// In each case, the user's server fails its probes and responds with 502 for 25 seconds, except as vary says.
 	for name, test := range map[string]struct {
-		spares, passes, all, socket, post bool // which part of the proof is missing
-		lasts                             time.Duration
-		want                              string
+		vary   func(c *sharedCluster, b browser)
+		method string
+		status int
+		server string
 	}{
-		"both fail":           {lasts: 25 * time.Second, want: "wiki-2"},
-		"briefly":             {lasts: 15 * time.Second, want: "wiki"},
-		"only probes fail":    {spares: true, lasts: 25 * time.Second, want: "wiki"},
-		"only requests fail":  {passes: true, lasts: 25 * time.Second, want: "wiki"},
-		"all servers fail":    {all: true, lasts: 25 * time.Second, want: "wiki"},
-		"a WebSocket is open": {socket: true, lasts: 25 * time.Second, want: "wiki"},
-		"a POST":              {post: true, lasts: 25 * time.Second, want: "wiki"},
+		"both fail":                    {func(*sharedCluster, browser) {}, "GET", 200, "wiki-2"},
+		"a POST":                       {func(*sharedCluster, browser) {}, "POST", 502, "wiki"},
+		"only probes fail":             {func(c *sharedCluster, _ browser) { c.servers[0].failWith.Store(0) }, "GET", 200, "wiki"},
+		"a page has a bug":             {func(c *sharedCluster, _ browser) { c.servers[0].failWith.Store(500) }, "GET", 500, "wiki"},
+		"only requests fail":           {func(c *sharedCluster, _ browser) { c.servers[0].failProbes.Store(0) }, "GET", 502, "wiki"},
+		"all servers fail":             {func(c *sharedCluster, _ browser) { c.servers[1].failProbes.Store(1000) }, "GET", 502, "wiki"},
+		"the other has just recovered": {func(c *sharedCluster, _ browser) { c.servers[1].failProbes.Store(14) }, "GET", 502, "wiki"},
+		"probes fail only briefly": {func(c *sharedCluster, _ browser) {
+			c.servers[0].failProbes.Store(0)
+			time.AfterFunc(10*time.Second, func() { c.servers[0].failProbes.Store(1000) })
+		}, "GET", 502, "wiki"},
+		"a WebSocket is open": {func(c *sharedCluster, b browser) {
+			ws, _, err := b.Dial("/ws")
+			testkit.OK(c.T, err)
+			c.T.Cleanup(func() { _ = ws.CloseNow() })
+		}, "GET", 502, "wiki"},
+		"a download is in progress": {func(c *sharedCluster, b browser) {
+			var download sync.WaitGroup
+			download.Go(func() { b.Get("/stall?ms=30000") })
+			c.T.Cleanup(download.Wait)
+		}, "GET", 502, "wiki"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -30,40 +47,23 @@ func TestUserLeavesAServerOnlyIfItFailsItsProbesAndTheirRequest(t *testing.T) {
 				c.spec.Settings = map[string]string{"engine.health_probe": "/health"}
 				c.share()
 				owner, other := c.owner()
-				users, method := []browser{c.userOn("wiki", owner), c.userOn("wiki", other)}, http.MethodGet
+				users := []browser{c.userOn("wiki", owner), c.userOn("wiki", other)}
+				c.servers[0].failProbes.Store(1000)
+				c.servers[0].failWith.Store(http.StatusBadGateway)
 				for _, b := range users {
-					if test.socket {
-						ws, _, err := b.Dial("/ws")
-						testkit.OK(t, err)
-						t.Cleanup(func() { _ = ws.CloseNow() })
-					}
+					test.vary(c, b)
 				}
-				if !test.passes {
-					c.servers[0].failProbes.Store(1000)
-				}
-				if !test.spares {
-					c.servers[0].failWith.Store(http.StatusBadGateway)
-				}
-				if test.all {
-					c.servers[1].failProbes.Store(1000)
-				}
-				if test.post {
-					method = http.MethodPost
-				}
-				time.Sleep(test.lasts)
-				want := http.StatusBadGateway
-				if test.spares || test.want != "wiki" {
-					want = http.StatusOK
-				}
+				time.Sleep(25 * time.Second)
 				for _, b := range users {
-					if got := b.Do(method, "/", ""); got.status != want {
-						t.Errorf("during the failure, a user got %v, want status %d", got, want)
+					if got := b.Do(test.method, "/", ""); got.status != test.status {
+						t.Errorf("during the failure, a user got %v, want status %d", got, test.status)
 					}
 				}
 				c.servers[0].failWith.Store(0)
 				for _, b := range users {
-					c.wantServer("afterward", b, test.want)
+					c.wantServer("afterward", b, test.server)
 				}
+				time.Sleep(10 * time.Second) // The downloads end.
 			})
 		})
 	}

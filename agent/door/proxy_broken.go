@@ -1,6 +1,7 @@
 package door
 
 import (
+	"net/http"
 	"slices"
 
 	"github.com/ushercluster/usher/agent/door/session"
@@ -11,9 +12,14 @@ import (
 // An application that has died behind its own web server or a container's port never refuses a connection. Failed probes alone do not
 // prove that, because a server may fail them to keep new users away. So a session leaves only when its own request fails too.
 
+// isUnavailable reports whether a status concerns the whole server. 500 does not, because one page may have a bug.
+func isUnavailable(status int) bool {
+	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+}
+
 // leaveIfBroken is called when an engine has failed a request. If the session should move, it drops it and returns the refusal that makes
-// the user's door move it. Otherwise it returns nil.
-func (d *Door) leaveIfBroken(c session.Claim, q *upstream.Request, set *Settings) *session.Failure {
+// the user's door move it. Otherwise it returns nil. own is the lease of the request, or nil if that has ended.
+func (d *Door) leaveIfBroken(c session.Claim, q *upstream.Request, set *Settings, own *session.Lease) *session.Failure {
 	e := d.owner.Engines()[c.Engine]
 	if e == nil || !e.IsBroken() {
 		return nil
@@ -23,19 +29,19 @@ func (d *Door) leaveIfBroken(c session.Claim, q *upstream.Request, set *Settings
 	if !mayRepeat || !mayLeave {
 		return nil
 	}
-	dropped := d.owner.DropBroken(c.Session, e)
+	dropped := d.owner.DropBroken(c.Session, e, own)
 	if !dropped {
 		return nil
 	}
 	return session.Refuse(session.RefusedUnhealthy)
 }
 
-// hasOpenEngine reports whether one of an application's engines accepts new sessions. If all fail, as when their database is down, users
-// keep their work and see the application's own error.
+// hasOpenEngine reports whether one of an application's engines accepts new sessions, and has been healthy for a while. If all fail, as
+// when their database is down, users keep their work, even if their own engine is not the first to recover.
 func (d *Door) hasOpenEngine(set *Settings) bool {
 	dir := d.cfg.Directory()
 	return dir != nil && slices.ContainsFunc(dir.Engines, func(c placement.Candidate) bool {
 		isOpen, _ := placement.Eligible(c, placement.Request{})
-		return isOpen && set.has(c.Engine)
+		return isOpen && set.has(c.Engine) && d.cfg.Now().Sub(c.Since) >= session.BrokenAfter
 	})
 }

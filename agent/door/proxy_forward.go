@@ -220,7 +220,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	defer leave()
 	l, f := d.owner.BeginRequest(ctx, c)
 	if f != nil && f.CircuitOpenFor > 0 {
-		return cmp.Or(d.leaveIfBroken(c, q, p.req.set), f)
+		return cmp.Or(d.leaveIfBroken(c, q, p.req.set, nil), f)
 	}
 	if f == nil {
 		f = d.restoreState(ctx, l, c, p.req.set, q.Header)
@@ -245,7 +245,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 		}
 		l.Fail(p.outcome(f), p.req.source(), f.Sent)
 		if f.Refusal == session.RefusedLost {
-			return cmp.Or(d.leaveIfBroken(c, q, p.req.set), f)
+			return cmp.Or(d.leaveIfBroken(c, q, p.req.set, nil), f)
 		}
 		return f
 	}
@@ -253,8 +253,8 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	if resp.Header["X-Usher-Waiting"] == nil { // The engine's page for a document that is starting is neither a success nor a failure.
 		l.RateEngine(c, resp.Status)
 	}
-	if resp.Status >= http.StatusInternalServerError {
-		f = d.leaveIfBroken(c, q, p.req.set)
+	if isUnavailable(resp.Status) {
+		f = d.leaveIfBroken(c, q, p.req.set, l)
 	}
 	if f != nil {
 		_ = resp.Body.Close() // another engine will respond

@@ -6,8 +6,8 @@ import (
 	"github.com/ushercluster/usher/agent/door/ending"
 )
 
-// brokenAfter is the least time for which a broken engine has failed its probes. It lets an application restart behind its own proxy.
-const brokenAfter = 20 * time.Second
+// BrokenAfter is the least time for which a broken engine has failed its probes. It lets an application restart behind its own proxy.
+const BrokenAfter = 20 * time.Second
 
 // Probed is an Engine that can tell failed probes from late ones.
 type Probed interface {
@@ -18,12 +18,12 @@ type Probed interface {
 // IsBroken reports whether the engine accepts connections, but has been failing its probes for long.
 func (e *LocalEngine) IsBroken() bool {
 	probed, canTell := e.Engine.(Probed)
-	return canTell && probed.FailingFor() >= max(brokenAfter, e.limits(e.Name()).FailAfter)
+	return canTell && probed.FailingFor() >= max(BrokenAfter, e.limits(e.Name()).FailAfter)
 }
 
-// DropBroken drops a session on a broken engine, so that it can continue elsewhere. It returns false if the session has a WebSocket,
-// which shows that its work is alive.
-func (o *Owner) DropBroken(id ID, e *LocalEngine) bool {
+// DropBroken drops a session on a broken engine, so that it can continue elsewhere. It returns false if the session has a WebSocket
+// or another request in progress, because its work may then be alive. own is the caller's lease, or nil if it holds none.
+func (o *Owner) DropBroken(id ID, e *LocalEngine, own *Lease) bool {
 	s := o.table.shard(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -31,7 +31,11 @@ func (o *Owner) DropBroken(id ID, e *LocalEngine) bool {
 	if r == nil || r.Engine != e {
 		return true
 	}
-	if len(r.sockets) > 0 {
+	others := r.inFlight
+	if own != nil && own.Session == r {
+		others--
+	}
+	if others > 0 || r.former.inUse() {
 		return false
 	}
 	s.remove(r)

@@ -160,7 +160,10 @@ func TestIsolatedNodeAdmitsOnlyAssignedAndLeasedSeats(t *testing.T) {
 			t.Fatal(err)
 		}
 		inside := c.namedUser("inside")
+		// The session must be on n1. If it were elsewhere, the isolated door would hold it for a minute; see ADR 0107.
+		c.setStates("active", "draining", "draining")
 		inside.mustGet(http.StatusOK, c.Node(1))
+		c.setStates("active", "active", "active")
 		alone := c.Node(1)
 		others := c.Up()[1:]
 		cut := func() {

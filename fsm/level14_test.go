@@ -3,15 +3,9 @@ package fsm
 import (
 	"path/filepath"
 	"testing"
-
-	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestLevel14CommandsGiveTheirRecordedResults continues from the end of the log of level 13. Level 14 is not released, so -update
-// rewrites its files.
-//
-// For each change of a decision, send the command before toLevel, where the result must be that of level 13, and again
-// after it.
+// TestLevel14CommandsGiveTheirRecordedResults continues from the end of the log of level 13.
 func TestLevel14CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-14"))
 	r.next = 1 << 52 // Start above the command IDs that level 13 has used.
@@ -35,8 +29,5 @@ func TestLevel14CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.localRoles(true)
 	r.laterSettings(14)
 	r.snapshot("end.snapshot.gz")
-	if testkit.Updating() {
-		r.keep()
-	}
 	r.compare()
 }

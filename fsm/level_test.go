@@ -30,7 +30,7 @@ import (
 //	snapshot FILE                 the state now equals the contents of that file
 //
 // The files of released levels are frozen (see frozen_test.go). -update rewrites only those of the unreleased level. Add
-// new kinds of commands and changed decisions to TestLevel14CommandsGiveTheirRecordedResults.
+// new kinds of commands and changed decisions to TestLevel15CommandsGiveTheirRecordedResults.
 
 // recorder is a state that records its entries and results in the format of log.golden.
 type recorder struct {

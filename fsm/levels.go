@@ -3,10 +3,10 @@ package fsm
 // FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
 // nodes support it.
 //
-// Levels up to 13 are released and must never change. Level 14 is not released, and all new work shares it. Any change
+// Levels up to 14 are released and must never change. Level 15 is not released, and all new work shares it. Any change
 // to what Apply decides, including a default, a limit or the text of a rejection, must take effect only if the cluster
-// is at level 14. Otherwise old and new nodes diverge during a rolling upgrade.
-const FeatureLevel = 14
+// is at level 15. Otherwise old and new nodes diverge during a rolling upgrade.
+const FeatureLevel = 15
 
 // Each constant is the first feature level that has a feature. laterSpecs lists the levels of settings. A change that only affects
 // what agents send to each other has its constant beside that protocol.

@@ -415,6 +415,7 @@ var laterSpecs = map[uint32][]Spec{
 			"Groups whose members the engines are told of, besides those that the application's grants name. Applies if " +
 				"engine.identity passes groups."},
 	},
+	15: {},
 }
 
 // applicationSettings lists the settings that an application can override, by the feature level that first allowed it. The lists of
@@ -446,6 +447,7 @@ var applicationSettings = map[uint32][]string{
 	12: {"door.document_hosts", "door.pass_preflights", "session.affinity"},
 	13: {},
 	14: {"door.redirect_root", "door.url_header", "engine.certificate_authorities", "engine.certificate_names", "engine.identity_groups"},
+	15: {},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

@@ -1,0 +1,30 @@
+package fsm
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
+
+// TestLevel15CommandsGiveTheirRecordedResults continues from the end of the log of level 14. Level 15 is not released, so -update
+// rewrites its files.
+//
+// For each change of a decision, send the command before toLevel, where the result must be that of level 14, and again
+// after it.
+func TestLevel15CommandsGiveTheirRecordedResults(t *testing.T) {
+	r := newRecorder(t, filepath.Join("testdata", "level-15"))
+	r.next = 1 << 56 // Start above the command IDs that level 14 has used.
+	r.restore("../level-14/end.snapshot.gz")
+	r.now = r.f.View().At()
+	r.laterSettings(15)
+
+	r.toLevel(15)
+
+	r.laterSettings(15)
+	r.snapshot("end.snapshot.gz")
+	if testkit.Updating() {
+		r.keep()
+	}
+	r.compare()
+}

@@ -26,6 +26,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/placement/document"
@@ -57,6 +58,7 @@ type backend struct {
 	version    string
 	started    time.Time
 	ports      *httpsports.Ports
+	files      *library.Libraries
 	apiCerts   *certs.Store // nil if the API has no certificate files
 	forked     sync.Map     // the IDs of the nodes that NoteFork was called for
 }
@@ -127,6 +129,7 @@ func (b *backend) Local() rpc.Local {
 	out.Warnings, out.Ports = node.Texts(out.Notices), (*rpc.Ports)(b.ports.Status())
 	out.BackupDue, out.SavesNoLibraries = b.saver.Overdue(), b.saver.OpenFile == nil
 	out.Stalling = b.store.Stalling()
+	out.OwnFolders = b.files.OwnFolders()
 	out.Refuses = b.newcomers.refused()
 	out.SignIn = b.projection.LastSignIn()
 	for _, d := range b.store.Differing() {

@@ -169,6 +169,7 @@ func (a *Agent) buildBackend(r *running) {
 		isSpare: a.isSpareRoute,
 		view:    n.View, now: n.Now, certs: a.listeners.doorCerts, changed: make(chan struct{}, 1),
 		unreachable: func() []peer.ID { return r.store.Unreachable(nodes.GossipFailures) },
+		diskHangs:   func() bool { return r.store.DiskHangs() },
 	}
 	a.registry.MustRegister(r.load)
 	r.joins = &member.JoinHandler{Node: n, Network: a.opts.Network, Store: r.store, Vault: a.vault, Calls: a.calls, Central: r.central}
@@ -191,7 +192,7 @@ func (a *Agent) buildBackend(r *running) {
 	r.backend = &backend{
 		Node: n, store: r.store, gossip: r.gossip, central: r.central, projection: r.projection, door: r.door, load: r.load,
 		newcomers: newcomers, engines: a.engines.All, joins: r.joins, calls: a.calls, snapshot: source, addrs: a.Addrs(),
-		version: a.opts.Version, started: r.started, saver: r.saver, apiCerts: a.listeners.apiCerts, ports: r.ports,
+		version: a.opts.Version, started: r.started, saver: r.saver, apiCerts: a.listeners.apiCerts, ports: r.ports, files: r.files,
 	}
 	r.licenses = &licensecheck.Checker{
 		Node: n, Store: r.store, Vault: a.vault, Credentials: a.creds, Egress: a.egress, Advertise: a.advertise, Join: a.cfg.Cluster.Join,
@@ -236,6 +237,7 @@ func (a *Agent) buildAdmin(r *running) {
 		TaskPlaces: func(v fsm.View, t *fsm.Task) []fsm.Place {
 			return scheduler.Places(v, gossip.Peers(), projected.TaskRules(), n.Now(), t)
 		},
+		TaskRules: projected.TaskRules, UsableRules: projected.UsableRules,
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
 		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,
 		TryEngines: a.tryEngines, Inventory: r.inventory, Engines: a.engines.All, TLSPort: r.ports.TLSPort(), Homes: r.homes,

@@ -166,8 +166,8 @@ func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Clie
 	})
 }
 
-// countRuns counts the running tasks, and the tasks whose last run failed in the minute starting at began. It counts those on the
-// given node, or on all nodes if on is empty.
+// countRuns counts the running tasks, and the tasks that need attention for a failure in the minute starting at began. It counts
+// those on the given node, or on all nodes if on is empty.
 func countRuns(v fsm.View, on peer.ID, began time.Time) stats.Runs {
 	if v.Cached() { // The cached state contains no tasks, so the counts are unknown.
 		return stats.Runs{Running: api.Unknown, Failed: api.Unknown}
@@ -178,8 +178,11 @@ func countRuns(v fsm.View, on peer.ID, began time.Time) stats.Runs {
 			out.Running++
 		}
 	}
-	for _, o := range v.FailedRuns() {
-		if at := o.Ended.Time().Sub(began); at >= 0 && at < time.Minute && (on == "" || o.Node == on) {
+
+	for _, f := range v.AllFailures() {
+		at := f.Last.Ended.Time().Sub(began)
+		isInMinute := at >= 0 && at < time.Minute
+		if isInMinute && f.NeedAttention() && (on == "" || f.Last.Node == on) {
 			out.Failed++
 		}
 	}

@@ -34,6 +34,7 @@ func (c *SetClock) apply(t *tx) *Error {
 		t.restartSeats(c.To)
 		t.redateAcknowledgements(c.To)
 		t.redateSilences(c.To)
+		t.redateFailures(c.To)
 	}
 	t.restartWaits(c.To)
 	t.recordJump(c.To)

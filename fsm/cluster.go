@@ -150,5 +150,8 @@ func (c *RaiseFeatureLevel) apply(t *tx) *Error {
 	if old.FeatureLevel < LevelAffinity && c.To >= LevelAffinity {
 		addAffinities(t)
 	}
+	if old.FeatureLevel < LevelFailures && c.To >= LevelFailures {
+		t.storeFailures()
+	}
 	return nil
 }

@@ -18,9 +18,11 @@ func TestLevel15CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.restore("../level-14/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.laterSettings(15)
+	r.failures("before")
 
 	r.toLevel(15)
 
+	r.failures("after")
 	r.laterSettings(15)
 	r.snapshot("end.snapshot.gz")
 	if testkit.Updating() {

@@ -72,6 +72,8 @@ const (
 	LevelSharedEngines   = 14 // several nodes forward to one server that has no agent
 	LevelLocalRoles      = 14 // a local user has an own entry in sign_in.roles, which is removed with the user
 	LevelSteadyRuns      = 14 // starts extend leases, a late all-of is recorded, restarts keep own tasks, and any reload can spread
+
+	LevelFailures = 15 // the failures of tasks are recorded apart from their history
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

@@ -542,8 +542,10 @@ func (c *ReportCarrier) apply(t *tx) *Error {
 	return nil
 }
 
-func (t *tx) nodeName(id peer.ID) string {
-	if n := get[*Node](t.txn, tableNodes, string(id)); n != nil {
+func (t *tx) nodeName(id peer.ID) string { return nodeName(t.txn, id) }
+
+func nodeName(txn *memdb.Txn, id peer.ID) string {
+	if n := get[*Node](txn, tableNodes, string(id)); n != nil {
 		return n.Name
 	}
 	return string(id)

@@ -435,7 +435,7 @@ func (o *Occurrence) tries() int {
 	return n
 }
 
-// end puts the occurrence in a terminal state, creates the runs that depend on it, and trims the history.
+// end puts the occurrence in a terminal state, records its result, creates the runs that depend on it, and trims the history.
 func (t *tx) end(o *Occurrence, state OccurrenceState, why string) {
 	row := *o
 	row.Modified, row.State, row.Error, row.Ended = t.rev, state, why, t.now
@@ -444,6 +444,7 @@ func (t *tx) end(o *Occurrence, state OccurrenceState, why string) {
 	if state == OccurrenceSucceeded {
 		t.confirmVersions(&row)
 	}
+	t.recordResult(&row)
 	t.startDependents(&row)
 	t.trimHistory(row.Task)
 }

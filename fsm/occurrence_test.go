@@ -189,8 +189,9 @@ func TestRunIndexesAgreeWithAFullScan(t *testing.T) {
 			failed = append(failed, last)
 		}
 	}
-	if got := v.FailedRuns(); !slices.Equal(got, failed) || len(got) == 0 {
-		t.Errorf("FailedRuns() returned %d runs, want the %d of the scan", len(got), len(failed))
+	isOf := func(f *Failures, o *Occurrence) bool { return f.Task == o.Task && f.Last.Due == o.Due }
+	if got := v.AllFailures(); !slices.EqualFunc(got, failed, isOf) || len(got) == 0 {
+		t.Errorf("AllFailures() returned %d runs, want the %d of the scan", len(got), len(failed))
 	}
 	n := 0
 	for o := range v.EndedSince(Stamp(30).Time()) {

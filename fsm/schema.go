@@ -24,6 +24,7 @@ const (
 	tableSecrets          = "secrets"
 	tableTasks            = "tasks"
 	tableOccurrences      = "occurrences"
+	tableFailures         = "failures"
 	tableAudit            = "audit"
 	tableRules            = "rules"
 	tableDrains           = "drains"
@@ -210,6 +211,8 @@ func tables() []table {
 			"Nodes that a recovery or a restore has removed, whose names pass on their configuration"},
 		{tableDeployments, 84, func() any { return new(Deployments) }, func(r any) []byte { return []byte(r.(*Deployments).App) }, false, 0,
 			"Each app's last five deployments, with their results and the revisions of their code and data"},
+		{tableFailures, 90, func() any { return new(Failures) }, func(r any) []byte { return []byte(r.(*Failures).Task) }, false, InOccurrences,
+			"Each task's failed runs that no later run has made up for"},
 	}
 }
 

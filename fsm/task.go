@@ -421,6 +421,9 @@ func (c *RemoveTask) apply(t *tx) *Error {
 	if files := t.taskFiles(c.Name); files != nil {
 		t.del(tableTaskFiles, files)
 	}
+	if failures := get[*Failures](t.txn, tableFailures, c.Name); failures != nil {
+		t.del(tableFailures, failures)
+	}
 	for _, o := range openOf(t.txn, c.Name) {
 		if o.State != OccurrenceStarted {
 			t.end(o, OccurrenceSkipped, "the task was removed")

@@ -81,19 +81,6 @@ func (v View) LastRun(task string) *Occurrence {
 	return nil
 }
 
-// FailedRuns returns the last run of each task whose last run failed, was lost or was missed.
-func (v View) FailedRuns() []*Occurrence {
-	var out []*Occurrence
-	// The index is sorted by task and then by due time, so a task's later run replaces its earlier one.
-	for o := range scan[*Occurrence](v.txn, tableOccurrences, indexFailed+"_prefix", []byte(nil)) {
-		if n := len(out); n > 0 && out[n-1].Task == o.Task {
-			out = out[:n-1]
-		}
-		out = append(out, o)
-	}
-	return slices.DeleteFunc(out, func(o *Occurrence) bool { return v.Task(o.Task) == nil || v.LastRun(o.Task) != o })
-}
-
 // OpenOccurrences returns the unfinished occurrences of all tasks.
 func (v View) OpenOccurrences() []*Occurrence {
 	return collect(scan[*Occurrence](v.txn, tableOccurrences, indexOpen+"_prefix", []byte(nil)))

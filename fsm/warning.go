@@ -46,6 +46,7 @@ func (c *Acknowledge) apply(t *tx) *Error {
 		t.forgetOldestAcknowledgement()
 	}
 	t.put(tableAcknowledgements, &Acknowledgement{Meta: t.changed(m), Warning: c.Warning, By: t.actor.String(), At: t.now, Note: c.Note})
+	t.acknowledgeFailures(c.Warning)
 	return nil
 }
 

@@ -7,8 +7,8 @@
 //	fanout     collects a list from many nodes
 //	overview   the status and warnings of the cluster
 //
-// The remaining routes are grouped by subject in the packages access, cluster, files, licenses, sessions, signin and tasks. Each
-// has a Deps type and a Routes function or method, which New combines into one route table. To add a route, add a row to its
+// The remaining routes are grouped by subject in the packages access, cluster, files, licenses, removal, sessions, signin and
+// tasks. Each has a Deps type and a Routes function or method, which New combines into one route table. To add a route, add a row to its
 // subject's table, and its permissions to accessTable in routes_test.go.
 //
 // The tests in this directory run the whole API on three nodes. Tests that need no server are next to their code.
@@ -33,6 +33,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/licenses"
 	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/admin/removal"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/admin/sessions"
 	"github.com/ushercluster/usher/agent/admin/signin"
@@ -46,6 +47,7 @@ import (
 	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/stats"
+	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -90,6 +92,10 @@ type Config struct {
 	WaitReason func(v fsm.View, t *fsm.Task, o *fsm.Occurrence) string
 	// TaskPlaces returns all nodes or engines where a task could run now.
 	TaskPlaces func(v fsm.View, t *fsm.Task) []fsm.Place
+	// TaskRules returns the function that evaluates the rules for running tasks, or nil if there are no such rules.
+	TaskRules func() scheduler.BlockingRule
+	// UsableRules returns the names of the rules for opening documents that allow an engine of one of the nodes.
+	UsableRules func(v fsm.View, nodes []*fsm.Node) []string
 	// DescribeSession adds the seat, the door and the placement reason to a local session. It is called only for sessions that
 	// appear in a response.
 	DescribeSession func(*api.Session)
@@ -202,7 +208,7 @@ func New(cfg Config) *Server {
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Reader
 	}
-	index := new(tasks.Index)
+	index := &tasks.Index{Rules: cfg.TaskRules}
 	summary := overview.New(overview.Deps{
 		Backend: cfg.Backend, Statistics: cfg.Figures, Now: cfg.Now, Log: cfg.Log, Tasks: index, AwaitTest: alerts.AwaitTest,
 		Warnings: []func(overview.State) []api.Warning{
@@ -234,6 +240,7 @@ func New(cfg Config) *Server {
 		ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
 		AppData: cfg.AppData,
 	}
+	removals := removal.Checker{Overview: summary, Files: cfg.Files, TaskRules: cfg.TaskRules, UsableRules: cfg.UsableRules}
 	routes := slices.Concat(
 		summary.Routes(),
 		notifier.Routes(),
@@ -255,10 +262,11 @@ func New(cfg Config) *Server {
 			Engines: sessions.EngineReviewer{Overview: summary, TryEngines: cfg.TryEngines},
 		}),
 		signIns.Routes(),
+		removals.Routes(),
 	)
 	server := rest.New(rest.Config{
 		Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics,
-		Console: cfg.Console, Endings: sessionDeps.Endings, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
+		Console: cfg.Console, Endings: sessionDeps.Endings, Removal: removals.Check, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
 	}, routes)
 	return &Server{server, summary, notifier, sessions.Courier{Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Log: cfg.Log}}
 }

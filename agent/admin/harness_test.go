@@ -37,6 +37,7 @@ import (
 	"github.com/ushercluster/usher/agent/library/home"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/node/stats"
+	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
@@ -119,6 +120,8 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 		ValidateProvider:    func(*fsm.Provider) error { return nil },
 		HostProblems:        func(fsm.View, *fsm.Application) []string { return nil },
 		WaitReason:          func(fsm.View, *fsm.Task, *fsm.Occurrence) string { return "" },
+		TaskRules:           func() scheduler.BlockingRule { return nil },
+		UsableRules:         func(fsm.View, []*fsm.Node) []string { return nil },
 		TaskPlaces:          func(fsm.View, *fsm.Task) []fsm.Place { return nil },
 		Output:              func(uint64, int64) (api.OutputPage, error) { return api.OutputPage{}, fs.ErrNotExist },
 		DescribeSession:     func(*api.Session) {},

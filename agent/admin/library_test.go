@@ -119,6 +119,10 @@ func (f *fakeFiles) Missing(_ context.Context, _ uint64, all []fsm.Content) (map
 
 func (f *fakeFiles) Unpublished(context.Context, uint64) ([]string, []peer.ID) { return nil, nil }
 
+func (f *fakeFiles) Sole(context.Context, uint64, uint64, []peer.ID) (library.Sole, error) {
+	return library.Sole{}, nil
+}
+
 func (f *fakeFiles) Held(context.Context, uint64, uint64, []peer.ID) []library.HeldFile { return nil }
 
 func (f *fakeFiles) SetAside(context.Context, uint64, string) map[peer.ID][]folder.Aside {

@@ -32,7 +32,8 @@ type ClusterPlan struct {
 	Changes  []ClusterChange `json:"changes"`
 	Widens   []Widening      `json:"widens,omitempty"` // if there are any, the changes need WidenAllow
 	Warnings []string        `json:"warnings,omitempty"`
-	Ends     Endings         `json:"ends,omitzero"` // only for a dry run with HeaderAnnounce
+	Ends     Endings         `json:"ends,omitzero"`   // only for a dry run with HeaderAnnounce
+	Files    []SoleFiles     `json:"files,omitempty"` // only for a dry run; see HeaderFiles
 	Applied  bool            `json:"applied"`
 }
 

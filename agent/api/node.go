@@ -313,7 +313,7 @@ func (c *Client) Standby(ctx context.Context, node string, s StateChange, opts .
 }
 
 // RemoveNode permanently removes a node from the cluster. Unless force is set, it fails if the remaining voters would have no
-// quorum.
+// quorum, or if the node is up and has files that no other node has; see HeaderFiles.
 func (c *Client) RemoveNode(ctx context.Context, node string, force bool, opts ...Option) error {
 	if force {
 		opts = append(opts, func(q *query) { q.values.Set("force", "") })

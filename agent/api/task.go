@@ -58,9 +58,12 @@ type Task struct {
 	Starts []string    `json:"starts"`          // downstream tasks, which it triggers when it ends
 	HeldBy []string    `json:"held_by"`         // failed tasks that would otherwise have triggered it, directly or indirectly
 	Next   []time.Time `json:"next"`            // next due times; empty when paused
-	Last   *Occurrence `json:"last"`            // the latest occurrence; null if there is none
+	Last   *Occurrence `json:"last"`            // the latest occurrence, or the failed part of its spread run; null if there is none
 	Open   int         `json:"open"`            // number of pending, claimed or started occurrences
 	Waits  string      `json:"waits,omitempty"` // why a due run has not started; omitted in lists
+
+	// Failed is set while the task needs attention, as the warning task_failed says. Last may be a later run with other values.
+	Failed *TaskFailures `json:"failed,omitempty"`
 
 	InheritedZone string `json:"inherited_zone,omitempty"` // the time zone that a program without one gets from the tasks in After
 
@@ -69,6 +72,22 @@ type Task struct {
 	Usual Duration  `json:"usual,omitzero"` // median duration of the successful runs in Runs
 
 	Chain []Link `json:"chain,omitempty"` // upstream and downstream tasks, sorted by Step; omitted in lists
+}
+
+// TaskFailures lists the failed runs of a task that no later run has made up for.
+type TaskFailures struct {
+	Runs    []FailedRun `json:"runs"`              // one for each set of external values, the latest first
+	Omitted int         `json:"omitted,omitempty"` // how many more there were
+}
+
+// FailedRun summarizes a failure. Its occurrence may have left the history.
+type FailedRun struct {
+	ID     string            `json:"id"`
+	State  string            `json:"state"` // failed, lost or missed; or cancelled, if its successor replaced it as it did the one before
+	Ended  time.Time         `json:"ended"`
+	Nodes  []string          `json:"nodes,omitempty"`  // for a spread run, the nodes on which it failed
+	Values map[string]string `json:"values,omitempty"` // those of an external run
+	Error  string            `json:"error,omitempty"`
 }
 
 // Link summarizes an upstream or downstream task in Task.Chain.

@@ -117,7 +117,7 @@ const (
 	WarnEngineSaturated = "engine_saturated" // an engine has been saturated for at least half a minute
 	WarnCAWaits         = "ca_waits"         // the replacement of the certificate authority waits for a node
 	WarnTaskImpossible  = "task_impossible"
-	WarnTaskFailed      = "task_failed"  // a task's last run failed
+	WarnTaskFailed      = "task_failed"  // a run has failed, and no later one has made up for it
 	WarnTaskSkipped     = "task_skipped" // a task's last due time was skipped, because its previous run had not ended
 	WarnSchedulePaused  = "schedule_paused"
 	WarnTasksHeld       = "tasks_held"

@@ -10,6 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // The door that ends something reports it: the user's door if access ends or the owner is lost, and the owner if the session ends.
@@ -17,6 +18,10 @@ import (
 // reportEnding counts an ending, and records it unless it is quiet or repeats one of the last minute. A page with several connections
 // thus gets one record. It may be called under the lock of a session, so it must not call the owner.
 func (d *Door) reportEnding(e session.Ending) {
+	if e.Why == ending.NodeLost && d.wasStopped(e.Engine.Node()) {
+		e.Why = ending.AgentStopped
+	}
+
 	why := e.Why.String()
 	d.metrics.endings.WithLabelValues(why, string(e.What)).Inc()
 	if e.Quiet || d.cfg.Record == nil {
@@ -33,6 +38,13 @@ func (d *Door) reportEnding(e session.Ending) {
 		a.Client = e.Client.String()
 	}
 	d.cfg.Record(a)
+}
+
+// wasStopped reports whether a node is away because its agent has announced that it stops, as in a planned restart.
+func (d *Door) wasStopped(node peer.ID) bool {
+	dir := d.cfg.Directory()
+	hasLeft := dir != nil && dir.Nodes[node].Status == peer.StatusLeft
+	return hasLeft || d.peers.Stopping(node)
 }
 
 // endingOf returns the reason if err means that this door has given up a WebSocket or a stream. It returns 0 if an end has disconnected.

@@ -8,6 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -126,6 +127,10 @@ func (x *exchange) relocate(
 	return x.d.moves.Do(b, x.d.cfg.Now(), x.expired(b.Engine), func() (balancer.Binding, *page.Problem) {
 		w := x.placeRequest(b.Session, b.Issued, session.OpenMove, tried)
 		w.Left, w.Moves = session.Move{From: b.Engine, Why: why.Cause()}, b.Moves+1
+		if w.Left.Why == placement.NodeLost && x.d.wasStopped(b.Engine.Node()) {
+			w.Left.Why = session.AgentStopped
+		}
+
 		// Ignore this request's cancellation, because the session's other requests wait for the same placement.
 		to, pr := x.d.balancer.Place(context.WithoutCancel(ctx), w)
 		if pr == nil {

@@ -245,7 +245,7 @@ func (r *replica) fetchAll(ctx context.Context) {
 		}
 		r.setFetchErr(errors.Join(errs...))
 		// Current versions come first, so past ones are downloaded only while nothing else is missing.
-		if len(all) == 0 && r.appliedRevision() > 0 && (f != looked || !time.Now().Before(nextPast)) {
+		if len(all) == 0 && r.appliedRevision() > 0 && (r.pastDue.Swap(false) || f != looked || !time.Now().Before(nextPast)) {
 			looked, nextPast = f, time.Now().Add(pastEvery)
 			if err := r.fetchPast(ctx, f); err != nil {
 				nextPast = time.Now().Add(sweepEvery)
@@ -578,5 +578,11 @@ func (l *Libraries) serveMissing(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, ErrNotHere.Error(), http.StatusNotFound)
 		return
 	}
-	_ = json.NewEncoder(w).Encode(lackedBy(f, ids)) // The client detects a truncated response.
+
+	// The caller may be about to leave the cluster with past versions that this node would otherwise fetch only within the hour.
+	lacked := lackedBy(f, ids)
+	if len(lacked) > 0 {
+		c.pastDue.Store(true)
+	}
+	_ = json.NewEncoder(w).Encode(lacked) // The client detects a truncated response.
 }

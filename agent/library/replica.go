@@ -44,6 +44,7 @@ type replica struct {
 	shared         atomic.Bool                   // the library is a shared folder, to which users may write
 	libraryRemoved atomic.Bool                   // the folder must be retired rather than just closed
 	sweepDue       atomic.Bool                   // the next sweep must not wait for its interval
+	pastDue        atomic.Bool                   // likewise for the next check for missing past versions
 
 	// runsMu is held for reading while versions are installed, and for writing while task runs begin and end. It is locked before mu.
 	runsMu sync.RWMutex

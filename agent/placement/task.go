@@ -132,6 +132,9 @@ func matchEngine(n TaskNeeds, w *Worker) (engine, reason string, depth int) {
 		// The highest depth makes this the reported reason, because the node meets every other condition.
 		return "", "is stopping", math.MaxInt
 	}
+	if w.Load.DiskHangs { // The node could not learn of its claim.
+		return "", "its disk does not respond", math.MaxInt
+	}
 	return all[0], "", depth
 }
 

@@ -168,6 +168,31 @@ func (p *Projection) TestRule(t api.RuleTest) (fits bool, engines []api.RuleTest
 	return fits, engines
 }
 
+// UsableRules returns the names of the rules for opening documents that allow an engine of one of the nodes. A rule's pattern stands in
+// for its documents, and the user is anonymous.
+func (p *Projection) UsableRules(v fsm.View, nodes []*fsm.Node) (names []string) {
+	var all []placement.Candidate
+	members := p.gossip.Peers()
+	for _, n := range nodes {
+		for _, engine := range n.Engines {
+			all = append(all, candidateOf(n, gossipOf(members, n.ID, p.Self), peer.EngineLoad{Name: engine}, "", ""))
+		}
+	}
+
+	spelling := document.NamesIn(v)
+	for _, r := range v.Rules() {
+		ruling := newRules([]rules.Rule{{Name: r.Name, Resource: "*", Condition: r.Condition}}, spelling).For("")
+		allows := func(c placement.Candidate) bool {
+			by, _ := ruling.Allows(targetOf(balancer.FilterRequest{Document: spelling.Key(r.Resource)}, &c, p.leader()))
+			return by == ""
+		}
+		if r.Action == fsm.RuleOpen && slices.ContainsFunc(all, allows) {
+			names = append(names, r.Name)
+		}
+	}
+	return names
+}
+
 // TaskRules returns a function that evaluates the rules for running tasks, or nil if there are no such rules.
 func (p *Projection) TaskRules() func(*fsm.Task, *fsm.Node, peer.Load, string) string {
 	if p.rules.Load().run.Empty() {

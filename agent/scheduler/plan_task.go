@@ -218,7 +218,7 @@ func (r *taskRound) planOverlap(o *fsm.Occurrence, due, following time.Time, lat
 			formatTime(o.Due.Time()), o.State, r.task.CatchUp))
 	default:
 		if r.task.Overlap == fsm.OverlapCancel && !behind && o.Cancel == "" {
-			r.cancel(o, "replaced by the next run, due at "+formatTime(due))
+			r.cancel(o, fsm.ReasonSuperseded+", due at "+formatTime(due))
 		}
 		r.wakeAt(following)
 		return false

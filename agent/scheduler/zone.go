@@ -2,6 +2,11 @@ package scheduler
 
 import (
 	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
 
 	"github.com/ushercluster/usher/fsm"
 )
@@ -26,4 +31,15 @@ func zoneOf(v fsm.View, t *fsm.Task, known map[string]string) string {
 	}
 	known[t.Name] = agreed
 	return agreed
+}
+
+// LacksZoneFile reports whether this machine has no file for a time zone. usher has its own database, but a program would then silently
+// run in UTC. On Windows, programs get the zone's name only for information.
+func LacksZoneFile(zone string) bool {
+	if zone == "" || zone == "UTC" || runtime.GOOS == "windows" {
+		return false
+	}
+
+	_, err := os.Stat(filepath.Join("/usr/share/zoneinfo", zone))
+	return errors.Is(err, fs.ErrNotExist)
 }

@@ -463,13 +463,12 @@ func apiErrors() []errorCase {
 		}},
 		{"remove-not-asked", []string{"node", "remove", "bi-1"}, func(*fakeAPI) {}},
 		{"remove-with-unpublished-files", []string{"node", "remove", "bi-1"}, func(a *fakeAPI) {
-			on := func(node string) api.Warning {
-				return api.Warning{
-					ID: "library_unpublished/data/" + node, Code: api.WarnLibraryUnpublished, Object: api.WarningObject{Kind: "library", Name: "data"},
-					Text: "library data on node " + node + ": 2 files are not published",
-				}
-			}
-			a.on("GET /v1/warnings", api.List[api.Warning]{Items: []api.Warning{on("bi-1"), on("bi-10")}})
+			a.on("POST /v1/nodes/"+string(id1)+"/removal", api.Removal{
+				Warnings: []string{"no node will be able to run these tasks: nightly"},
+				Files: []api.SoleFiles{{
+					Outlook: api.OutlookStranded, Text: "only node bi-1 has 2 unpublished changes of library data", Next: "correct these files",
+				}},
+			})
 		}},
 		{"remove-where-users-sign-in", []string{"node", "remove", "bi-1"}, func(a *fakeAPI) {
 			a.on("GET /v1/settings/sign_in.provider", api.Setting{Value: "corp"})

@@ -200,6 +200,8 @@ type Load struct {
 	Edges []EdgeID
 	// DoorDown means that the status page of the node's door returns 503. Nodes below feature level 11 never set it.
 	DoorDown bool
+	// DiskHangs means that a write to the node's Raft log has been blocked for over a second. Nodes below feature level 15 never set it.
+	DiskHangs bool
 }
 
 // RefusesStopping is the value of Load.Refuses while the node shuts down. Nodes of different versions compare it, so it must

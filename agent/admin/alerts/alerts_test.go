@@ -39,7 +39,7 @@ func TestAlertsBeginAndEndOnlyForLastingChangesOfAWarning(t *testing.T) {
 			now, seen := fsm.Stamp(1).Add(time.Duration(i)*10*time.Second), map[string]sighting{}
 			if strings.ContainsRune("wcme", step) {
 				alert := fsm.Alert{Key: "k", Since: now, Severity: map[rune]string{'c': "critical"}[step]}
-				seen["k"] = sighting{alert, step == 'e', step == 'm'}
+				seen["k"] = sighting{Alert: alert, event: step == 'e', muted: step == 'm'}
 			} else if step == 'L' {
 				tr = tracker{}
 			}

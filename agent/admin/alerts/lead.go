@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/tasks"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/excerpt"
@@ -86,11 +87,11 @@ func openAlerts(v fsm.View) map[string]*fsm.Alert {
 func sightings(s overview.State, reports map[string]report, open map[string]*fsm.Alert) map[string]sighting {
 	out := map[string]sighting{}
 	add := func(w api.Warning, witness string) {
-		a := alertOf(w)
-		a.Key, a.Witness = keyOf(w, s.View.FeatureLevel(), open), witness
-		muted := w.Acknowledged != nil || s.View.Silence(w.ID, s.Now) != nil
-		out[a.Key] = sighting{a, (w.Event || w.Code == api.WarnTest) && a.Since != 0, muted}
+		seen := sightingOf(s, w, open)
+		seen.Witness = witness
+		out[seen.Key] = seen
 	}
+
 	for _, w := range s.Warnings() {
 		switch {
 		case overview.IsLocal(w):
@@ -101,6 +102,19 @@ func sightings(s overview.State, reports map[string]report, open map[string]*fsm
 			add(w, "")
 		}
 	}
+
+	// An alert stays open for at least endAfter, so a failure that is visible for no longer is reported once, even by two leaders.
+	for _, w := range tasks.PassedFailures(s, endAfter) {
+		passed := sightingOf(s, w, open)
+		passed.over = true
+		passed.newWork = s.View.Failures(w.Object.Name).Last.First
+
+		_, hasOtherFailures := out[passed.Key]
+		if !hasOtherFailures || !passed.muted && passed.isNews(open[passed.Key], s.Now) {
+			out[passed.Key] = passed
+		}
+	}
+
 	for node, r := range reports {
 		for _, w := range r.Warnings {
 			add(w, node)
@@ -109,6 +123,24 @@ func sightings(s overview.State, reports map[string]report, open map[string]*fsm
 			a.Told = union(a.Told, out[a.Key].Told)
 			a.OnlyTold = a.OnlyTold || s.View.Silence(a.Warning, s.Now) != nil
 			out[a.Key] = sighting{Alert: a, event: true}
+		}
+	}
+	return out
+}
+
+func sightingOf(s overview.State, w api.Warning, open map[string]*fsm.Alert) sighting {
+	out := sighting{Alert: alertOf(w)}
+	out.Key = keyOf(w, s.View.FeatureLevel(), open)
+	out.event = (w.Event || w.Code == api.WarnTest) && out.Since != 0
+	out.muted = w.Acknowledged != nil || s.View.Silence(w.ID, s.Now) != nil
+
+	// Below this level, the record knows only the last run, so every failure would look new.
+	if w.Code != api.WarnTaskFailed || s.View.FeatureLevel() < fsm.LevelFailures {
+		return out
+	}
+	if f := s.View.Failures(w.Object.Name); f != nil {
+		for _, one := range f.Open {
+			out.newWork = max(out.newWork, one.First)
 		}
 	}
 	return out

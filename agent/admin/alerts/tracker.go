@@ -17,6 +17,8 @@ const (
 	maxRelapses = 5 // how often endAfter doubles for a warning that keeps returning
 	forgetAfter = time.Hour
 	repeatAfter = 4 * time.Hour // minimum time between alerts about an event that keeps happening
+	// otherWorkAfter replaces repeatAfter if a task fails with values that no alert has covered yet.
+	otherWorkAfter = 15 * time.Minute
 )
 
 // sighting is a warning that is currently being observed.
@@ -24,6 +26,9 @@ type sighting struct {
 	fsm.Alert
 	event bool // the warning reports an event that happened at Since, so beginAfter does not apply
 	muted bool // it is silenced or acknowledged
+	over  bool // the event was resolved so soon that the leader may never have seen its warning
+
+	newWork fsm.Stamp // for a failed task, the latest time at which another set of values began to fail
 }
 
 // tracker decides when warnings begin and end. Losing its history only delays those decisions, so a new leader can start with an
@@ -61,12 +66,17 @@ func (t tracker) step(
 			if h.seen == 0 {
 				h.since = now
 			}
-			h.seen, h.absent, h.until = h.seen+elapsed, 0, now
+			h.seen += elapsed
+			h.absent = 0
+			if !s.over {
+				h.until = now
+			}
+
 			if !s.event {
 				s.Since = h.since
 			}
-			if !s.muted && (s.event || h.seen >= beginAfter) && s.isNews(old) {
-				changes = append(changes, s.Alert)
+			if !s.muted && (s.event || h.seen >= beginAfter) && s.isNews(old, now) {
+				changes = append(changes, s.replacing(old))
 			}
 		case h.open && hidden(old):
 			h.absent, h.until = 0, now
@@ -86,12 +96,23 @@ func (t tracker) step(
 }
 
 // isNews reports whether a sighting deserves a notification, given the open alert with its key, if any.
-func (s sighting) isNews(old *fsm.Alert) bool {
+func (s sighting) isNews(old *fsm.Alert, now fsm.Stamp) bool {
 	switch {
 	case old == nil, s.Severity == api.SeverityCritical && old.Severity != s.Severity:
 		return true
 	case s.Code == api.WarnTest:
 		return s.Since != old.Since
+	case s.newWork > old.Since && now >= old.Since.Add(otherWorkAfter):
+		return true
 	}
 	return s.event && s.Since >= old.Since.Add(repeatAfter)
+}
+
+// replacing returns the alert that follows old, which may be nil.
+func (s sighting) replacing(old *fsm.Alert) fsm.Alert {
+	// A failure that had to wait is dated at the end of its wait, because the next one counts from that date.
+	if old != nil && s.newWork > old.Since {
+		s.Since = max(s.Since, old.Since.Add(otherWorkAfter))
+	}
+	return s.Alert
 }

@@ -86,6 +86,9 @@ func (h *handlers) applyOnce(c *rest.Call, in api.ClusterApply) (api.ClusterPlan
 	case err != nil || len(out.Changes) == 0:
 		return out, err
 	case in.DryRun:
+		removal := c.Removal(v, p.commands...)
+		out.Files = removal.Files
+		out.Warnings = append(out.Warnings, removal.Warnings...)
 		out.Ends = c.Endings(p.commands...)
 		return out, nil
 	case in.Version != "" && in.Version != out.Version:

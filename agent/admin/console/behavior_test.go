@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -229,13 +230,24 @@ func TestJoinCommandStartsTheService(t *testing.T) {
 	}
 }
 
-func TestRemovalOfANodeNamesTheFilesThatOnlyItHas(t *testing.T) {
-	on := func(node string) api.Warning {
-		return api.Warning{
-			ID: "library_set_aside/data/" + node, Code: api.WarnLibrarySetAside, Object: api.WarningObject{Kind: "library", Name: "data"},
-			Text: "files of " + node,
-		}
-	}
-	f := testCluster().with(fakeAPI{"GET /v1/warnings": api.List[api.Warning]{Items: []api.Warning{on("bi1"), on("bi2")}}})
-	expect(t, f, "nodes/bi2/remove", "will not get these files: files of bi2", "!these files: files of bi1")
+func TestRemovalOfANodeNamesWhatOnlyItHas(t *testing.T) {
+	losses := api.Removal{Files: []api.SoleFiles{{Text: "only node bi2 has 3 files"}}, Warnings: []string{"task load needs it"}}
+	f := testCluster().with(fakeAPI{"POST /v1/nodes/bi2/removal": losses})
+	expect(t, f, "nodes/bi2/remove", "Only node bi2 has 3 files", "Task load needs it")
+}
+
+func TestTaskShowsAFailureThatALaterRunDoesNotMakeUpFor(t *testing.T) {
+	f := testCluster()
+	task := api.Task{Name: "import", Last: new(testRun("import", "succeeded", time.Minute, time.Second))}
+	task.Failed = &api.TaskFailures{Omitted: 2, Runs: []api.FailedRun{
+		{ID: "import@2030-01-01T00:00:00Z", State: "failed", Ended: ago(time.Hour), Values: map[string]string{"file": "<b>.csv"}},
+	}}
+	f["GET /v1/tasks"] = api.List[api.Task]{Items: []api.Task{task}}
+	f["GET /v1/tasks/import"] = task
+	f["GET /v1/tasks/import/occurrences"] = api.List[api.Occurrence]{Items: []api.Occurrence{*task.Last}}
+	f["GET /v1/occurrences/"+task.Last.ID] = *task.Last
+
+	expect(t, f, "tasks", "file=&lt;b&gt;.csv")
+	expect(t, f, "tasks/import", "file=&lt;b&gt;.csv", "not listed: 2")
+	expect(t, f, "tasks/import/run", `name="repeat"`, "file=&lt;b&gt;.csv")
 }

@@ -41,11 +41,12 @@ func applyCluster(v *request, form url.Values) (*pageModel, error) {
 		return nil, err
 	case len(plan.Changes) == 0:
 		return nil, &fieldError{"file", v.T("The cluster already matches this file.")}
-	case form.Get("seen") != plan.Version || len(plan.Widens) > 0 && form.Get(widenField) == "":
+	case form.Get("seen") != plan.Version, len(plan.Widens) > 0 && form.Get(widenField) == "",
+		len(plan.Files) > 0 && form.Get(abandonField) == "":
 		return v.dialogModel(v.planDialog(plan, in.File, form)), nil
 	}
 	in.DryRun, in.Version = false, plan.Version
-	_, err = v.api.ApplyCluster(v.ctx(), in)
+	_, err = v.api.ApplyCluster(v.ctx(), in, filesConsent(form))
 	return redirectTo(at("settings")), err
 }
 
@@ -70,6 +71,15 @@ func (v *request) planDialog(plan api.ClusterPlan, file []byte, form url.Values)
 	if q.Danger = len(plan.Widens) > 0; q.Danger {
 		q.Fields = append(q.Fields, field{Name: widenField, Kind: "check", Label: v.T("Make this change although it widens access")})
 	}
+
+	for _, f := range plan.Files {
+		q.Text = append(q.Text, sentence(f.Text)+" "+sentence(f.Next))
+	}
+	if len(plan.Files) > 0 {
+		q.Danger = true
+		q.Fields = append(q.Fields, v.abandonBox(form))
+	}
+
 	for _, c := range plan.Changes {
 		q.Preview = append(q.Preview, v.describeClusterChange(c))
 	}

@@ -21,6 +21,25 @@ func accepted(form url.Values) (codes []api.Code) {
 	return codes
 }
 
+const (
+	// abandonField is the check box that stands for --abandon-files.
+	abandonField = "abandon_files"
+	// codeNeedsTags is the console's own problem for a change of tags that draws warnings.
+	codeNeedsTags api.Code = "needs_tags"
+)
+
+func (v *request) abandonBox(form url.Values) field {
+	return field{Name: abandonField, Kind: "check", Label: v.T("Give up the files that no other node has"), Value: form.Get(abandonField)}
+}
+
+// filesConsent returns the option that passes on abandonField.
+func filesConsent(form url.Values) api.Option {
+	if form.Get(abandonField) == "" {
+		return api.OnlyCopies("")
+	}
+	return api.OnlyCopies(api.FilesAbandon)
+}
+
 // askConsent adds the box for the problem with which a change was refused. It keeps the boxes that the user has checked before,
 // because the API reports one problem at a time.
 func (v *request) askConsent(q *dialog, form url.Values) {
@@ -31,6 +50,7 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 		{api.CodeEngineUnreachable, string(api.CodeEngineUnreachable), v.T("Save although no node can reach the engine")},
 		{api.CodeExceedsLicense, string(api.CodeExceedsLicense), v.T("Save although some nodes will go on standby")},
 		{api.CodeWidensAccess, widenField, v.T("Make this change although it widens access")},
+		{codeNeedsTags, string(codeNeedsTags), v.T("Change the tags anyway")},
 	} {
 		if q.Problem.Code == c.code {
 			q.Danger, q.Problem.Next = true, ""
@@ -39,6 +59,14 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 		}
 		q.Consents = append(q.Consents, field{Name: c.name, Kind: "check", Label: c.label, Value: form.Get(c.name)})
 	}
+
+	// The advice stays, because it says how to keep the files.
+	isAboutFiles := q.Problem.Code == api.CodeFilesPending || q.Problem.Code == api.CodeFilesStranded
+	if isAboutFiles || form.Get(abandonField) != "" {
+		q.Danger = true
+		q.Consents = append(q.Consents, v.abandonBox(form))
+	}
+
 	for i, f := range q.Fields {
 		if f.Kind == "file" && len(q.Consents) > 0 { // keep the upload, or the user would have to select the file again
 			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}

@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"maps"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -176,8 +177,17 @@ func editNode(v *request, form url.Values) (*pageModel, error) {
 		return nil, err
 	}
 	tags, public := words(form.Get("tags")), form.Get("public")
+
+	// The dialog cannot show these beforehand, because they depend on the tags that are entered.
+	if form.Get(string(codeNeedsTags)) == "" {
+		losses, _ := v.api.PreviewRemoval(v.ctx(), name, api.RemovalSpec{Tags: &tags}) // The change itself reports any error.
+		if len(losses.Warnings) > 0 {
+			return nil, &api.Problem{Status: http.StatusConflict, Code: codeNeedsTags, Detail: strings.Join(losses.Warnings, "; ")}
+		}
+	}
+
 	_, err = v.api.UpdateNode(v.ctx(), name,
-		api.NodeUpdate{Weight: &weight, Priority: &priority, Tags: &tags, PublicName: &public}, api.IfMatch(form.Get("etag")))
+		api.NodeUpdate{Weight: &weight, Priority: &priority, Tags: &tags, PublicName: &public}, api.IfMatch(form.Get("etag")), filesConsent(form))
 	return redirectTo(at("nodes", name)), err
 }
 
@@ -220,7 +230,7 @@ func removeNodeDialog(v *request) (*dialog, error) {
 	q := &dialog{
 		Title: v.T("Permanently remove %s?", n.Name), Danger: true,
 		Text:    []string{v.T("This cannot be undone. To use the machine again, join it as a new node.")},
-		Fields:  []field{{Name: "force", Label: v.T("Remove even if the cluster loses its quorum and becomes read-only"), Kind: "check"}},
+		Fields:  []field{{Name: "force", Label: v.T("Remove even if the cluster loses files, or loses its quorum and becomes read-only"), Kind: "check"}},
 		Command: command("usher", "node", "remove", n.Name), Do: v.T("Remove %s", n.Name), Back: at("nodes", n.Name),
 	}
 	if s := n.OwnSessions(); s > 0 {
@@ -228,12 +238,15 @@ func removeNodeDialog(v *request) (*dialog, error) {
 			v.Count(s, "One open session will be lost. To avoid that, drain the node first.",
 				"%s open sessions will be lost. To avoid that, drain the node first."))
 	}
-	all, _ := v.api.Warnings(v.ctx(), api.Page(api.MaxPage, "")) // The node can be removed without them.
-	for _, w := range all.Items {
-		if w.StrandsFilesOn(n.Name) {
-			q.Text = append(q.Text, v.T("The cluster will not get these files: %s", w.Text))
-		}
+
+	losses, _ := v.api.PreviewRemoval(v.ctx(), n.Name, api.RemovalSpec{}) // The removal checks the files again.
+	for _, f := range losses.Files {
+		q.Text = append(q.Text, sentence(f.Text))
 	}
+	for _, text := range losses.Warnings {
+		q.Text = append(q.Text, sentence(text))
+	}
+
 	if s, err := v.api.Setting(v.ctx(), "log.archive"); err == nil && s.Value == "false" {
 		q.Text = append(q.Text, v.T("The cluster will no longer show this node's access records."))
 	}
@@ -244,7 +257,7 @@ func removeNodeDialog(v *request) (*dialog, error) {
 }
 
 func removeNode(v *request, form url.Values) (*pageModel, error) {
-	return redirectTo(at("nodes")), v.api.RemoveNode(v.ctx(), v.r.PathValue("node"), form.Get("force") != "")
+	return redirectTo(at("nodes")), v.api.RemoveNode(v.ctx(), v.r.PathValue("node"), form.Get("force") != "", filesConsent(form))
 }
 
 // EngineBadge returns an engine's status badge. Health problems take precedence over the administrative state.

@@ -51,6 +51,7 @@ func task(v *request) (*pageModel, error) {
 func (p *taskPage) latest() *api.Occurrence {
 	for _, wanted := range []func(api.Occurrence) bool{
 		func(o api.Occurrence) bool { return isRunning(o.State) },
+		func(o api.Occurrence) bool { return o.Of != "" && p.Task.Last != nil && o.ID == p.Task.Last.ID }, // a failed part, if there is one
 		func(o api.Occurrence) bool { return o.State != "skipped" && !o.Due.After(p.Now) },
 	} {
 		if i := slices.IndexFunc(p.History, wanted); i >= 0 {

@@ -124,7 +124,8 @@ func (v *request) RunBadge(o api.Occurrence) badge {
 	return badge{"", "pause", v.word(o.State)} // skipped or canceled
 }
 
-// TaskBadge returns a task's status badge, which shows the state of its latest run or why it will not run.
+// TaskBadge returns a task's status badge, which shows why it will not run, a failure that needs attention, or the state of its
+// latest run.
 func (v *request) TaskBadge(t api.Task) badge {
 	switch {
 	case t.Error != "":
@@ -133,6 +134,8 @@ func (v *request) TaskBadge(t api.Task) badge {
 		return badge{"", "pause", v.T("paused")}
 	case t.Open == 0 && len(t.HeldBy) > 0:
 		return badge{"warn", "wait", v.T("waiting")}
+	case t.Failed != nil:
+		return badge{"bad", "bad", v.word(failureState(t.Failed))}
 	case t.Last != nil && t.Last.State == "skipped" && t.Open > 0: // The last run was skipped because another is in progress.
 		return badge{"on", "run", v.T("running")}
 	case t.Last != nil:
@@ -150,6 +153,8 @@ func (v *request) TaskNote(t api.Task) string {
 		return t.Reason
 	case t.Open == 0 && len(t.HeldBy) > 0:
 		return v.T("%s failed", v.Some(t.HeldBy))
+	case t.Failed != nil && len(t.Failed.Runs) > 0:
+		return v.FailureNote(t.Failed.Runs[0])
 	case t.Last == nil:
 		return ""
 	case isRunning(t.Last.State) && t.Usual > 0:
@@ -163,7 +168,7 @@ func (v *request) TaskNote(t api.Task) string {
 }
 
 // NeedsAttention reports whether a task's row is highlighted as a problem.
-func (v *request) NeedsAttention(t api.Task) bool { return v.TaskBadge(t).Class == "bad" }
+func (v *request) NeedsAttention(t api.Task) bool { return t.Failed != nil || v.TaskBadge(t).Class == "bad" }
 
 // NextTime describes when a task runs next.
 func (v *request) NextTime(t api.Task) string {
@@ -190,7 +195,7 @@ func runDialog(v *request) (*dialog, error) {
 	}
 	q := &dialog{
 		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("This task %s. Its schedule is not affected.", v.Does(t.TaskSpec))},
-		Fields:  v.nodesFor(t),
+		Fields:  append(v.valuesFor(t), v.nodesFor(t)...),
 		Command: command("usher", "task", "run", t.Name, "--follow"), Do: v.T("Run now"), Back: at("tasks", t.Name),
 	}
 	if t.Usual > 0 {
@@ -226,11 +231,15 @@ func (v *request) nodesFor(t api.Task) []field {
 
 func run(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("task")
-	var err error
+	values, err := v.repeatedValues(name, form.Get("repeat"))
+	if err != nil {
+		return nil, err
+	}
+
 	if node := strings.TrimSpace(form.Get("node")); node != "" {
-		_, err = v.api.RunTaskOn(v.ctx(), name, node, nil)
+		_, err = v.api.RunTaskOn(v.ctx(), name, node, values)
 	} else {
-		_, err = v.api.RunTask(v.ctx(), name)
+		_, err = v.api.RunTaskWith(v.ctx(), name, values)
 	}
 	return redirectTo(at("tasks", name) + "?done=started"), err // the task's page shows the outcome
 }

@@ -54,6 +54,7 @@ var checkAccounts = map[string]account{
 	"disk latency":          {reason: "measuring it competes with Raft for the disk; a disk that is too slow causes no_quorum or node_failed"},
 	"file descriptors":      {notice: "file descriptors"},
 	"memory":                {notice: "memory"},
+	"time zones":            {reason: "the output of each affected run says so"},
 	"other nodes":           {reason: "a cluster of one node is a choice"},
 	"reach *":               {code: api.WarnNodeFailed},
 	"back()":                {code: api.WarnNodeFailed},

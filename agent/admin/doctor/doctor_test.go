@@ -141,6 +141,7 @@ func cases() []struct {
 			f.Peers[1] = Peer{Name: "n3", Addrs: []string{"10.0.0.3:14747"}, Err: errDial}
 			f.Raft.Unreachable, f.Stalling = []string{"n2", "n3"}, []string{"n2", "n3"}
 		}},
+		{"missing time zone", func(f *Facts) { f.MissingZones = []string{"US/Eastern"} }},
 		{"this agent stalls", func(f *Facts) {
 			f.Stalling, f.SelfStalls = []string{"n1"}, true
 			f.Disk.Err, f.Sync.Median = context.DeadlineExceeded, time.Second

@@ -42,6 +42,8 @@ type Facts struct {
 	Edges       []Edge
 	Libraries   []Library // the replicas on this node
 
+	MissingZones []string // time zones that tasks give to this node's programs, and that the machine lacks
+
 	WithoutBackup []string // names of the libraries that no node backs up
 
 	License *License // nil if no license is applied or required

@@ -13,6 +13,14 @@ import (
 // whileStalling replaces the result of a measurement that includes the agent's own stalls.
 const whileStalling = "cannot be measured while this agent stalls"
 
+func zones(f Facts) []api.Line {
+	if len(f.MissingZones) == 0 {
+		return nil
+	}
+	return one(ok("time zones", "this machine lacks %s, so the programs of tasks with that zone may run in UTC",
+		strings.Join(f.MissingZones, ", ")).As(api.VerdictWarning, hint.MissingZone))
+}
+
 func disk(f Facts) []api.Line {
 	const check = "disk space"
 	d := f.Disk

@@ -81,6 +81,7 @@ type Files interface {
 	Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error)
 	SetAside(ctx context.Context, library uint64, path string) map[peer.ID][]folder.Aside
 	Unpublished(ctx context.Context, library uint64) (paths []string, silent []peer.ID)
+	Sole(ctx context.Context, library, revision uint64, keepers []peer.ID) (library.Sole, error)
 	Held(ctx context.Context, library, revision uint64, nodes []peer.ID) []library.HeldFile
 }
 

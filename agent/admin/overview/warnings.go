@@ -76,7 +76,15 @@ func (h *Service) acknowledgeWarning(c *rest.Call, in api.AcknowledgeWarning) (a
 	if _, err := c.Propose(&fsm.Acknowledge{Warning: in.ID, Note: in.Note}); err != nil {
 		return api.Warning{}, err
 	}
-	w, _ = h.warningIn(c, c.View, in.ID)
+
+	if after, ok := h.warningIn(c, c.View, in.ID); ok {
+		return after, nil
+	}
+
+	// The failure of an external run ends with its acknowledgment.
+	if a := c.View.Acknowledged(in.ID, 0); a != nil {
+		w.Acknowledged = &api.Acknowledgement{By: a.By, At: a.At.Time(), Note: a.Note}
+	}
 	return w, nil
 }
 
@@ -311,6 +319,14 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 	var out []api.Warning
 	for _, n := range nodes {
 		switch unreachable := slices.Contains(s.unreachable, n.ID); {
+		// This explains why the node does not respond to heartbeats, so it comes before the cases that suspect the network.
+		case s.Peers.Of(n.ID).Status == peer.StatusAlive && s.Peers.Of(n.ID).Load.DiskHangs:
+			code := api.WarnNodeSlow
+			if unreachable {
+				code = api.WarnNodeFailed
+			}
+			out = append(out, NewWarning(code, nodeObject(n.Name), "node "+n.Name+" is running, but its disk does not respond, so it gets no runs",
+				"check the disk of its data directory; its agent exits if a write takes two minutes"))
 		case s.stalls(n.ID):
 			out = append(out, NewWarning(api.WarnNodeSlow, nodeObject(n.Name),
 				"node "+n.Name+" is running, but its agent stalls repeatedly", hint.SlowMachines(n.Name)))

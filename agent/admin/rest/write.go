@@ -186,6 +186,9 @@ func printable(s string) bool {
 func (c *Call) Propose(cmd fsm.Command) (fsm.Result, error) {
 	p, err := c.Proposal(cmd)
 	if err == nil {
+		err = c.GuardFiles(cmd)
+	}
+	if err == nil {
 		err = c.guardAccess(cmd)
 	}
 	if err == nil {
@@ -203,6 +206,9 @@ func (c *Call) Propose(cmd fsm.Command) (fsm.Result, error) {
 // change.
 func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, widens []api.Widening) error {
 	if err := refuseWidening(widens, nil, cmp.Or(c.Request.Header.Get(api.HeaderWiden), api.WidenNever)); err != nil {
+		return err
+	}
+	if err := c.GuardFiles(commands...); err != nil {
 		return err
 	}
 	if err := c.announce(commands...); err != nil {

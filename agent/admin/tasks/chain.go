@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// failures records the tasks whose last run failed, and the tasks that these failures block.
+// failures records the tasks that need attention, and the tasks that these failures block.
 type failures struct {
 	failed map[string]bool
 	held   map[string][]string // maps a blocked task to the failed tasks that block it
@@ -19,13 +19,14 @@ type failures struct {
 
 func failuresIn(v fsm.View) failures {
 	out := failures{map[string]bool{}, map[string][]string{}}
-	runs := v.FailedRuns()
-	for _, o := range runs {
-		out.failed[o.Task] = true
+	all := v.AllFailures()
+	for _, f := range all {
+		out.failed[f.Task] = f.NeedAttention()
 	}
-	for _, o := range runs {
-		if len(v.OpenOf(o.Task)) == 0 { // A task with an open run is being retried and blocks nothing.
-			out.addBlocked(v, o)
+
+	for _, f := range all {
+		if len(f.Open) > 0 && len(v.OpenOf(f.Task)) == 0 { // A task with an open run is being retried and blocks nothing.
+			out.addBlocked(v, f.Task, f.Open[len(f.Open)-1].Ended)
 		}
 	}
 	return out
@@ -33,16 +34,16 @@ func failuresIn(v fsm.View) failures {
 
 // addBlocked records the tasks that a failed run would have started, directly or indirectly, if it had succeeded. Tasks that have run
 // since then, or that have their own schedule, are not blocked.
-func (s *failures) addBlocked(v fsm.View, failed *fsm.Occurrence) {
-	seen := map[string]bool{failed.Task: true}
-	for todo := []string{failed.Task}; len(todo) > 0; todo = todo[1:] {
+func (s *failures) addBlocked(v fsm.View, failed string, at fsm.Stamp) {
+	seen := map[string]bool{failed: true}
+	for todo := []string{failed}; len(todo) > 0; todo = todo[1:] {
 		for _, t := range v.TasksAfter(todo[0]) {
 			if last := v.LastOccurrence(t.Name); seen[t.Name] || t.Paused || !needsSuccess(t, todo[0]) ||
-				last != nil && last.Due >= failed.Ended {
+				last != nil && last.Due >= at {
 				continue
 			}
 			seen[t.Name] = true
-			s.held[t.Name] = append(s.held[t.Name], failed.Task)
+			s.held[t.Name] = append(s.held[t.Name], failed)
 			// Continue with this task's successors, unless it has failed too. In that case, its own failure is what blocks them.
 			if !s.failed[t.Name] {
 				todo = append(todo, t.Name)
@@ -116,7 +117,7 @@ func chainLinks(c *rest.Call, v fsm.View, t *fsm.Task, step int, next func(*fsm.
 
 func linkOf(c *rest.Call, v fsm.View, t *fsm.Task, step int, s failures) api.Link {
 	out := api.Link{Task: t.Name, Step: step, Paused: t.Paused, HeldBy: heldBy(c, v, t, s)}
-	if last := v.LastOccurrence(t.Name); last != nil {
+	if last := latestRun(v, t.Name); last != nil {
 		out.State, out.At = string(last.State), cmp.Or(last.Ended, last.Due).Time()
 		out.Error, _, _ = strings.Cut(last.DisplayError(), "\n")
 		out.Error = excerpt.Of(out.Error, 256)

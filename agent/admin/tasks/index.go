@@ -69,8 +69,10 @@ func (r *taskRow) nextKey(now time.Time, dueTimes func(*fsm.Task, time.Time, int
 	return n.key
 }
 
-// Index caches a row for each task until that task changes. It is safe for concurrent use, and its zero value is ready.
+// Index caches a row for each task until that task changes. It is safe for concurrent use.
 type Index struct {
+	Rules func() scheduler.BlockingRule // see admin.Config.TaskRules
+
 	mu   sync.Mutex
 	rows []*taskRow
 	read uint64 // revision of the last change of tasks that rows includes
@@ -163,7 +165,7 @@ func reloadedBy(v fsm.View, tasks []*taskRow) []*api.Document {
 
 // States of tasks in lists. A task may be in several, or in none.
 const (
-	taskFailed  = "failed"  // its last run failed
+	taskFailed  = "failed"  // see fsm.Failures
 	taskRunning = "running" // a run is assigned to a node
 	taskWaiting = "waiting" // a due or requested run has no node yet, or an upstream task has failed
 	taskPaused  = "paused"

@@ -272,10 +272,11 @@ func (h *handlers) taskOf(c *rest.Call, v fsm.View, t *fsm.Task, n int, failures
 	if t.Zone == "" && t.Action == fsm.ActionExec {
 		out.InheritedZone = scheduler.ZoneOf(v, t)
 	}
-	if last := v.LastOccurrence(t.Name); last != nil {
+	if last := latestRun(v, t.Name); last != nil {
 		o := occurrenceOf(v, last)
 		out.Last = &o
 	}
+	addFailures(v, &out)
 	return out
 }
 

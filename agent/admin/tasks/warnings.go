@@ -1,6 +1,7 @@
 package tasks
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,46 +17,37 @@ import (
 
 // Warnings returns the warnings about tasks that cannot run, have failed or are paused.
 func (a *Index) Warnings(s overview.State) []api.Warning {
-	object := func(name string) api.WarningObject { return api.WarningObject{Kind: "task", Name: name} }
-	var out []api.Warning
-	lacks := map[[3]string]string{} // Cache the results, because thousands of tasks have the same requirements.
-	for _, t := range a.of(s.View) {
-		if t.broken != nil {
-			out = append(out, overview.NewWarning(api.WarnTaskImpossible, object(t.Name),
-				"cannot schedule "+t.broken.Error(), "see docs/operate/runbook.md#a-schedule-cannot-be-read"))
-			continue
-		}
-		if !t.needs {
-			continue
-		}
-		needs := [...]string{t.Tag, t.Program, t.Engine}
-		lack, known := lacks[needs]
-		if !known {
-			lack = unmetRequirement(t.Task, s.Nodes())
-			lacks[needs] = lack
-		}
-		if lack != "" {
-			out = append(out,
-				overview.NewWarning(api.WarnTaskImpossible, object(t.Name), fmt.Sprintf("task %s cannot run: %s", t.Name, lack), ""))
-		}
-	}
-	for _, o := range s.View.FailedRuns() {
-		w := overview.NewWarning(api.WarnTaskFailed, object(o.Task), fmt.Sprintf("the last run of task %s, due %s, %s%s", o.Task,
-			o.Due.Time().Format(overview.TimeFormat), failedText(o.State), reasonText(o.Error)), failureCommand(s.View, o))
-		w.Since, w.Event, w.Reason = o.Ended.Time(), true, firstLine(o.Error)
-		if o.State != fsm.OccurrenceFailed {
-			w.Reason = "its run " + failedText(o.State) + reasonText(o.Error)
-		}
-		if a := s.View.Acknowledged(w.ID, o.Ended); a != nil {
-			w.Acknowledged = &api.Acknowledgement{By: a.By, At: a.At.Time(), Note: a.Note}
-		}
-		out = append(out, w)
-	}
+	out := slices.Concat(a.impossibleWarnings(s), failureWarnings(s.View))
 	if why := fsm.SchedulerPause.In(s.View); why != "" {
 		out = append(out, overview.ClusterWarning(api.WarnSchedulePaused, "usher task resume --all resumes them",
 			"all scheduled runs are paused: %s", why)...)
 	}
 	return slices.Concat(out, skippedWarnings(s), a.heldTasksWarning(s))
+}
+
+// impossibleWarnings names the tasks whose schedule cannot be read, or that no node could run even if all were up.
+func (a *Index) impossibleWarnings(s overview.State) (out []api.Warning) {
+	rule := a.Rules()
+	obstacle := scheduler.Obstacles(s.View, s.View.Nodes(), func(id peer.ID) peer.Load { return s.Peers.Of(id).Load }, rule)
+
+	for _, t := range a.of(s.View) {
+		object := api.WarningObject{Kind: "task", Name: t.Name}
+		if t.broken != nil {
+			out = append(out, overview.NewWarning(api.WarnTaskImpossible, object,
+				"cannot schedule "+t.broken.Error(), "see docs/operate/runbook.md#a-schedule-cannot-be-read"))
+			continue
+		}
+
+		isRestricted := t.needs || rule != nil && !t.paused
+		if !isRestricted {
+			continue
+		}
+		if err := obstacle(t.Task); err != nil {
+			why := cmp.Or(unmetRequirement(t.Task, s.Nodes()), err.Error())
+			out = append(out, overview.NewWarning(api.WarnTaskImpossible, object, fmt.Sprintf("task %s cannot run: %s", t.Name, why), ""))
+		}
+	}
+	return out
 }
 
 // skippedWarnings names the tasks whose last due time was skipped for an overlap within the last day.
@@ -109,34 +101,12 @@ func (a *Index) heldTasksWarning(s overview.State) []api.Warning {
 		"some tasks (%d) are paused, because they may already have run after the restored snapshot was taken", held)
 }
 
-// failureCommand returns the command line that shows why a run failed.
-func failureCommand(v fsm.View, o *fsm.Occurrence) string {
-	run := o.Task
-	if v.LastOccurrence(o.Task) != o { // A task's name alone refers to its latest run, so an older run needs its ID.
-		run = o.ID().String()
-	}
-	if o.State == fsm.OccurrenceFailed && o.Output != "" {
-		return "usher task output " + shellWord(run)
-	}
-	return "usher task explain " + shellWord(run)
-}
-
 // shellWord quotes a name for a shell command line if necessary.
 func shellWord(name string) string {
 	if peer.ValidName(name) {
 		return name
 	}
 	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
-}
-
-func failedText(s fsm.OccurrenceState) string {
-	switch s {
-	case fsm.OccurrenceLost:
-		return "was lost with its node"
-	case fsm.OccurrenceMissed:
-		return "was missed"
-	}
-	return "failed"
 }
 
 // reasonText returns the first line of an error in parentheses, or "" if the error is empty.
@@ -153,8 +123,8 @@ func firstLine(why string) string {
 	return excerpt.Of(why, 160)
 }
 
-// unmetRequirement describes a requirement of the task that no node meets. It returns "" if some node meets all of them, even if
-// that node is down.
+// unmetRequirement names the tag, program or engine that a task needs and no node has. It is plainer than the placement's error, which is
+// about the closest node. It returns "" if some node has all of them.
 func unmetRequirement(t *fsm.Task, nodes []api.Node) string {
 	for _, n := range nodes {
 		if t.Tag != "" && !slices.Contains(n.Tags, t.Tag) || t.Program != "" && !slices.Contains(n.Programs, t.Program) {

@@ -45,3 +45,6 @@ func For(windows bool) Table {
 		CheckClock: "chronyc tracking or timedatectl timesync-status", SetClock: "chronyc makestep or timedatectl",
 	}
 }
+
+// MissingZone says what to do if a machine lacks the file of a time zone.
+const MissingZone = "install the package tzdata, and tzdata-legacy for old names such as US/Eastern; or use a name such as America/New_York"

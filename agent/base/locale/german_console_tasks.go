@@ -3,8 +3,12 @@ package locale
 // germanConsoleTasks returns the translations for the console's task pages.
 func germanConsoleTasks() map[string]string {
 	return map[string]string{
-		"%s %s, %s to %s":                       "%s %s, %s bis %s",
-		"%s %s, now %s":                         "%s %s, jetzt %s",
+		"%s %s, %s to %s": "%s %s, %s bis %s",
+		"%s %s, now %s":   "%s %s, jetzt %s",
+		"Earlier failures that are not listed: %d": "Frühere Fehlschläge, die nicht aufgeführt sind: %d",
+		"Failed runs":                           "Fehlgeschlagene Läufe",
+		"Values":                                "Werte",
+		"no values":                             "keine Werte",
 		"%s are paused.":                        "%s sind angehalten.",
 		"%s are running.":                       "%s laufen jetzt.",
 		"%s dependent tasks are waiting.":       "%s abhängige Aufgaben warten.",

@@ -94,7 +94,10 @@ func (s *Store) obsoleteSnapshot(req *raft.InstallSnapshotRequest) (term uint64,
 func (s *Store) hasIndex(index uint64) bool { return s.raft.LastIndex() >= index }
 
 // diskHangs reports whether this node's disk hangs.
-func (s *Store) diskHangs() bool { return s.diskLog.Hangs() }
+func (s *Store) diskHangs() bool { return s.DiskHangs() }
+
+// DiskHangs reports whether a write to the log has been blocked for over a second.
+func (s *Store) DiskHangs() bool { return s.diskLog.Hangs() }
 
 // resetLogEnd sets Raft's cached last index to the end of the snapshot that it has just installed. Raft updates that index only
 // when it stores an entry, so it is sent the snapshot's last entry; logOverlay keeps this from changing the real log.

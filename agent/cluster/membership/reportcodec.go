@@ -100,6 +100,7 @@ func optionalParts(l peer.Load) [][]byte {
 	return [][]byte{
 		appendString(nil, l.Refuses), minute, alarms, usages, lists, edges,
 		uvarints(noReload), uvarints(bit(l.DoorDown)), uvarints(failures), uvarints(fromCluster), uvarints(builtin), traced,
+		uvarints(bit(l.DiskHangs)),
 	}
 }
 
@@ -206,6 +207,9 @@ func decodeReport(b []byte) (report, error) {
 		for i := range r.Load.Engines {
 			r.Load.Engines[i].Traced = int(d.uint("traced sessions", math.MaxInt32))
 		}
+	}
+	if d.err == nil && len(d.b) > 0 {
+		r.Load.DiskHangs = d.byte("disk") != 0
 	}
 	if d.err != nil {
 		return report{}, d.err

@@ -30,17 +30,17 @@ func (r report) newer(old report) bool {
 	return r.Load.Seq > old.Load.Seq
 }
 
-// hasNews reports whether r differs from the node's earlier report in its boot, engines, edges, door or refusal.
+// hasNews reports whether r differs from the node's earlier report in its boot, engines, edges, door, disk or refusal.
 func (r report) hasNews(old report) bool {
 	return r.Boot != old.Boot || r.Load.Refuses != old.Load.Refuses || !slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameNews) ||
-		!slices.Equal(r.Load.Edges, old.Load.Edges) || r.Load.DoorDown != old.Load.DoorDown
+		!slices.Equal(r.Load.Edges, old.Load.Edges) || r.Load.DoorDown != old.Load.DoorDown || r.Load.DiskHangs != old.Load.DiskHangs
 }
 
 // isUrgent reports whether r differs from the node's earlier report in which engines, doors and nodes are usable.
 func (r report) isUrgent(old report) bool {
 	sameHealth := func(a, b peer.EngineLoad) bool { return a.Name == b.Name && a.Health == b.Health }
 	return r.Boot != old.Boot || !slices.Equal(r.Load.Unreachable, old.Load.Unreachable) || r.Load.DoorDown != old.Load.DoorDown ||
-		!slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameHealth)
+		r.Load.DiskHangs != old.Load.DiskHangs || !slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameHealth)
 }
 
 // resembles reports whether r differs from the node's earlier report only by the drift of an idle machine.

@@ -313,6 +313,20 @@ func TestReportNamesBuiltinEngines(t *testing.T) {
 	}
 }
 
+func TestHungDiskIsUrgentAndExtendsReportCompatibly(t *testing.T) {
+	old := sample()
+	r := old
+	r.Load.DiskHangs = true
+
+	b := encodeReport(r)
+	if got, err := decodeReport(b); err != nil || !cmp.Equal(got, r) || !bytes.HasPrefix(b, encodeReport(old)) {
+		t.Errorf("decoded %+v, %v; want %+v, as an extension of the older format", got, err, r)
+	}
+	if !r.hasNews(old) || !r.isUrgent(old) {
+		t.Error("a hung disk is no urgent news, want it to be")
+	}
+}
+
 func TestDoorFailureIsUrgentAndExtendsReportCompatibly(t *testing.T) {
 	for _, old := range []report{sample(), sampleWithUsage(), {ID: sample().ID}} {
 		r := old
@@ -335,6 +349,7 @@ func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	refusing.Load.Engines[0].Usage.Signal, refusing.Load.Engines[0].Usage.Failures = peer.SignalRequests, peer.FailuresSuspected
 	refusing.Load.Engines[0].FromCluster, refusing.Load.Engines[0].Builtin = true, true
 	refusing.Load.Engines[0].Traced = 7
+	refusing.Load.DiskHangs = true
 	later := append(append([]byte{200}, encodeReport(refusing)[1:]...), "what version 200 says more"...)
 	if got, err := decodeReport(later); err != nil || !cmp.Equal(got, refusing) {
 		t.Errorf("decodeReport of a later version = %+v, %v, want its known fields", got, err)

@@ -83,6 +83,8 @@ type Local struct {
 	BackupDue time.Time  `json:"backup_due,omitzero"` // set if the scheduled backup is overdue
 	// SavesNoLibraries means that the node has no snapshot_dir. Older agents omit this field, and are assumed to have a snapshot_dir.
 	SavesNoLibraries bool `json:"saves_no_libraries,omitempty"`
+	// OwnFolders names the libraries for which the node's configuration has a folder. Older agents omit this field.
+	OwnFolders []string `json:"own_folders,omitempty"`
 
 	SignIn *account.Attempt `json:"sign_in,omitempty"` // the latest response from the active identity provider
 	Ports  *Ports           `json:"ports,omitempty"`   // nil while the node is starting

@@ -30,8 +30,11 @@ type Departure struct {
 	At   time.Time
 }
 
-// EngineGone is the reason for a move when the agent no longer has the session's engine.
-const EngineGone placement.Reason = "engine-gone"
+// Reasons for a move besides those that make an engine ineligible.
+const (
+	EngineGone   placement.Reason = "engine-gone"   // the agent no longer has the session's engine
+	AgentStopped placement.Reason = "agent-stopped" // the engine's agent has announced that it stops
+)
 
 // String returns the encoding that agents exchange.
 func (l Move) String() string {

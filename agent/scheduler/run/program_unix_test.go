@@ -226,8 +226,20 @@ func TestProgramGetsTheTimeZoneOfItsTask(t *testing.T) {
 	for zone, want := range map[string]string{"": "UTC", "America/Los_Angeles": "America/Los_Angeles"} {
 		var out bytes.Buffer
 		o := r.program(t.Context(), scheduler.Job{Program: "p", Zone: zone, Timeout: time.Hour}, &out)
-		if got := strings.TrimSpace(out.String()); o.Err != nil || got != want {
+		// A note comes first if this machine lacks the zone.
+		if got := "\n" + out.String(); o.Err != nil || !strings.HasSuffix(got, "\n"+want+"\n") {
 			t.Errorf("TZ is %q, want %q (%v)", got, want, o.Err)
+		}
+	}
+}
+
+func TestOutputSaysIfTheMachineLacksTheTimeZone(t *testing.T) {
+	r := &Runner{programs: []Program{sh(`true`)}}
+	for zone, isMissing := range map[string]bool{"": false, "UTC": false, "Not/Installed": true} {
+		var out bytes.Buffer
+		o := r.program(t.Context(), scheduler.Job{Program: "p", Zone: zone, Timeout: time.Hour}, &out)
+		if o.Err != nil || strings.Contains(out.String(), "lacks the time zone "+zone) != isMissing {
+			t.Errorf("with the zone %q, the output is %q (%v), want a note: %t", zone, &out, o.Err, isMissing)
 		}
 	}
 }

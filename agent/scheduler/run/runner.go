@@ -26,6 +26,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/engine"
@@ -297,6 +298,10 @@ func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) sc
 	}
 	if j.Zone != "" {
 		env[zoneVariable] = j.Zone
+	}
+	if scheduler.LacksZoneFile(j.Zone) {
+		const note = "usher: this machine lacks the time zone %s, so the program may run in UTC; %s\n"
+		_, _ = fmt.Fprintf(out, note, j.Zone, hint.MissingZone) // Tail.Close reports a write error.
 	}
 	for _, v := range j.Values {
 		env["USHER_VALUE_"+strings.ToUpper(v.Key)] = v.Value

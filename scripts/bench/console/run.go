@@ -88,6 +88,8 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		Console: func(api http.Handler) http.Handler { return console.New(console.Config{API: api}) },
 
 		WaitReason:      func(fsm.View, *fsm.Task, *fsm.Occurrence) string { return "" },
+		TaskRules:       func() scheduler.BlockingRule { return nil },
+		UsableRules:     func(fsm.View, []*fsm.Node) []string { return nil },
 		TaskPlaces:      func(fsm.View, *fsm.Task) []fsm.Place { return nil },
 		HostProblems:    func(fsm.View, *fsm.Application) []string { return nil },
 		Output:          func(uint64, int64) (api.OutputPage, error) { return api.OutputPage{}, os.ErrNotExist },

@@ -7,6 +7,7 @@ package examiner
 import (
 	"cmp"
 	"context"
+	"maps"
 	"net"
 	"net/url"
 	"os"
@@ -28,6 +29,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/projection"
+	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/agent/wire/edge"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -141,6 +143,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 			f.Libraries[i].Closed = ""
 		}
 	}
+	f.MissingZones = missingZones(v, v.Node(e.Node.Self))
 	f.Sites = e.siteFacts(v)
 	f.Raft = e.raftFacts(v) // must follow the dials above, which detect unreachable nodes
 	f.WrongClocks = e.wrongClocks(v)
@@ -150,6 +153,17 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	}
 	slices.Sort(f.Stalling)
 	return f
+}
+
+// missingZones returns the time zones that this machine lacks, of the tasks whose programs it offers. self may be nil.
+func missingZones(v fsm.View, self *fsm.Node) []string {
+	zones := map[string]bool{}
+	for _, t := range v.Tasks() {
+		if self != nil && slices.Contains(self.Programs, t.Program) {
+			zones[scheduler.ZoneOf(v, t)] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(zones)), func(zone string) bool { return !scheduler.LacksZoneFile(zone) })
 }
 
 // peerFacts connects to another node, has that node connect back, and compares the two clocks.

@@ -217,6 +217,7 @@ func userRemove(c *command.Call) error {
 			u.Name, strings.Join(u.NamedIn, ", "))
 	}
 	warnOfTokens(c, u.Name)
+	warnOfSeats(c, u.Name)
 	return c.Print(u, func(o *output.Printer) { o.Line("user %s is removed", u.Name) })
 }
 

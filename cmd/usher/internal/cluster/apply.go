@@ -50,7 +50,7 @@ func applyCommand(p *command.Program) *cli.Command {
 			command.BoolFlag("prune", "also remove what the file's sections do not list"),
 			command.StringFlag("secrets", "FILE",
 				"YAML file with a line NAME: VALUE for each ${secret:NAME} to set; - reads standard input"),
-			WidenFlag(), command.YesFlag(),
+			WidenFlag(), command.AbandonFilesFlag(), command.YesFlag(),
 		},
 		Action: p.Action(command.Exactly(1), clusterApply),
 	}
@@ -129,22 +129,29 @@ func shortenedSecret(file []byte, whole *yaml.Node) int {
 }
 
 // Apply shows how a file differs from the cluster and, once the user agrees, makes exactly those changes. It reads the flags
-// --dry-run, --widen and --yes.
+// --dry-run, --widen, --abandon-files and --yes.
 func Apply(c *command.Call, in api.ClusterApply) error {
 	in.DryRun = true
-	plan, err := sendFile(c, "comparing", in, api.WidenNever)
+	plan, err := sendFile(c, "comparing", in, api.Widen(api.WidenNever))
 	if err != nil {
 		return err
 	}
 	if c.CLI.Bool("dry-run") || len(plan.Changes) == 0 {
 		return c.Print(plan, func(o *output.Printer) {
 			printPlan(o, plan)
+			for _, f := range plan.Files {
+				o.Warnings([]string{f.Text})
+			}
 			o.Line("%s; nothing was changed", output.Plural(len(plan.Changes), "difference"))
 		})
 	}
 	preview := &output.Printer{}
 	printPlan(preview, plan)
 	fmt.Fprint(c.Stderr, preview.String())
+	if err := c.AnnounceFiles(plan.Files); err != nil {
+		return err
+	}
+
 	question, consent := "make "+output.Plural(len(plan.Changes), "change"), api.WidenNever
 	if len(plan.Widens) > 0 {
 		if c.CLI.Bool("yes") && !c.CLI.Bool("widen") {
@@ -157,13 +164,20 @@ func Apply(c *command.Call, in api.ClusterApply) error {
 		return err
 	}
 	in.DryRun, in.Version = false, plan.Version
-	if plan, err = sendFile(c, "applying", in, consent); err != nil {
+	step := "applying"
+	err = c.KeepingFiles(func(files api.Option) error {
+		plan, err = sendFile(c, step, in, api.Widen(consent), files)
+		step = "" // The progress of the files says more than a line for each repetition.
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	return c.Print(plan, func(o *output.Printer) { o.Line("done: %s", output.Plural(len(plan.Changes), "change")) })
 }
 
-func sendFile(c *command.Call, step string, in api.ClusterApply, consent string) (api.ClusterPlan, error) {
+// sendFile shows the step as its progress, unless that is empty.
+func sendFile(c *command.Call, step string, in api.ClusterApply, opts ...api.Option) (api.ClusterPlan, error) {
 	timeout := applyTimeout
 	if c.CLI.IsSet("timeout") {
 		timeout = c.CLI.Duration("timeout")
@@ -172,8 +186,10 @@ func sendFile(c *command.Call, step string, in api.ClusterApply, consent string)
 	defer cancel()
 	progress := c.NewProgress()
 	defer progress.Done()
-	progress.Show("%s the configuration", step)
-	return c.API.ApplyCluster(ctx, in, api.Widen(consent))
+	if step != "" {
+		progress.Show("%s the configuration", step)
+	}
+	return c.API.ApplyCluster(ctx, in, opts...)
 }
 
 func printPlan(o *output.Printer, plan api.ClusterPlan) {

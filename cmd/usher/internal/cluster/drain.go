@@ -65,7 +65,8 @@ func nodeDrain(c *command.Call) error {
 			return false, err
 		}
 		deadline := c.CLI.Duration("deadline")
-		d.overdue = deadline > 0 && c.Now().Sub(began) >= deadline
+		// A reboot follows --until-restart, and would kill the runs, so its deadline applies only to users.
+		d.overdue = deadline > 0 && c.Now().Sub(began) >= deadline && !c.CLI.Bool("until-restart")
 		over, is, err := d.check(n)
 		if over && d.planned != nil { // The reboot follows, and other nodes may have gone down during the drain.
 			var all api.List[api.Node]

@@ -39,6 +39,7 @@ func nodeCommand(p *command.Program, services Services) *cli.Command {
 					command.StringFlag("public-name", "NAME", `host name or address at which users reach the node's door; "" removes it`),
 					command.StringFlag("engine", "ENGINE", "set the weight of this engine relative to the node's other engines; a server without an agent "+
 						"needs no NODE"),
+					command.AbandonFilesFlag(),
 				},
 				Action: p.Action(command.Between(0, 1), nodeSet),
 			},
@@ -49,8 +50,8 @@ func nodeCommand(p *command.Program, services Services) *cli.Command {
 					"fails if the node does not respond: its sessions may be lost, or it may only be unreachable.",
 				Flags: []cli.Flag{
 					command.DurationInRange(command.DurationFlag("deadline",
-						"after this time, move the remaining sessions and stop waiting for task runs; at most 720h, and no "+
-							"limit by default"), maxDrain), reason, command.DetachFlag(), self,
+						"after this time, move the remaining sessions and, without --until-restart, stop waiting for task runs; at most "+
+							"720h, and no limit by default"), maxDrain), reason, command.DetachFlag(), self,
 					engine,
 					command.BoolFlag("then-standby", "put the node on standby when it is drained, whether this command waits or not"),
 					command.BoolFlag("until-restart", "end the drain once the agent has started again and its engines are healthy, as after a reboot"),
@@ -99,13 +100,15 @@ func nodeCommand(p *command.Program, services Services) *cli.Command {
 				Name: "remove", Usage: "remove a node from the cluster permanently", ArgsUsage: "NODE",
 				Description: "The node does not need to be up: you can remove a failed node without --force as long as a majority of " +
 					"the voters is up. Its sessions are lost, and their users get new sessions on other nodes with their next " +
-					"request. The node can never return with the same identity, but after usher leave --purge the machine can " +
+					"request. If it is up, the command first waits until other nodes have its library files, and refuses if none " +
+					"will get them. The node can never return with the same identity, but after usher leave --purge the machine can " +
 					"join again with a new one. Removing a node requires a quorum. If there is none, restart the voters or, if " +
 					"most of them are permanently lost, run usher recover on a survivor.",
 				Flags: []cli.Flag{
+					command.AbandonFilesFlag(),
 					command.BoolFlag("force",
 						"remove the node even if the cluster would lose its quorum; nothing can then be changed until the "+
-							"other voters return"), command.YesFlag(),
+							"other voters return; implies --abandon-files"), command.YesFlag(),
 				},
 				Action: p.Action(command.Exactly(1), nodeRemove),
 			},
@@ -294,7 +297,7 @@ func nodeSet(c *command.Call) error {
 	if u == (api.NodeUpdate{}) && edit.empty() {
 		return command.Usage("add --weight, --priority, --tags, --add-tag, --remove-tag or --public-name", "there is nothing to set")
 	}
-	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) { return updateNode(ctx, c.API, c.Arg(0), u, edit) })
+	n, err := setNode(c, u, edit)
 	if err != nil {
 		return err
 	}
@@ -340,13 +343,17 @@ func nodeRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if err := c.AnnounceRemoval(string(n.ID), api.RemovalSpec{}); err != nil {
+		return err
+	}
 	if n.Status == peer.StatusAlive {
 		c.AnnounceEnding(api.SessionFilter{Node: string(n.ID)}, false)
 	}
-	if err := c.Confirm("%s%s", removalQuestion(n, c.CLI.Bool("force")), RemovalWarning(c, n.Name)); err != nil {
+	if err := c.Confirm("%s%s", removalQuestion(n, c.CLI.Bool("force")), RemovalWarning(c)); err != nil {
 		return err
 	}
-	err = c.Do(func(ctx context.Context) error { return c.API.RemoveNode(ctx, string(n.ID), c.CLI.Bool("force")) })
+
+	err = RemoveNode(c, n.ID)
 	if command.IsCode(err, api.CodeNoQuorum) {
 		return command.NewFailure(command.ExitNoQuorum, err, noQuorumAdvice(c.CLI.Bool("force")))
 	}
@@ -364,6 +371,13 @@ func nodeRemove(c *command.Call) error {
 		o.Line("if the machine has a --cluster-secret-file, it can join again as a new node until you change that secret")
 		o.Line("next: the node can never return with this identity; to reuse the machine, run usher leave --purge on it, then usher " +
 			"join with a new join token")
+	})
+}
+
+// RemoveNode removes a node once other nodes have its files. It reads the flags --abandon-files and --force.
+func RemoveNode(c *command.Call, id peer.ID) error {
+	return c.KeepingFiles(func(files api.Option) error {
+		return c.Do(func(ctx context.Context) error { return c.API.RemoveNode(ctx, string(id), c.CLI.Bool("force"), files) })
 	})
 }
 
@@ -389,16 +403,10 @@ func removalQuestion(n api.Node, force bool) string {
 	return q
 }
 
-// RemovalWarning returns what the confirmation question adds about files and sign-ins. It leaves out what it cannot read.
-func RemovalWarning(c *command.Call, node string) (text string) {
+// RemovalWarning returns what the confirmation question adds about records and sign-ins. It leaves out what it cannot read.
+func RemovalWarning(c *command.Call) (text string) {
 	if c.CLI.Bool("yes") {
 		return ""
-	}
-	all, _ := command.Invoke(c, c.API.Warnings, api.Stale(), api.Page(api.MaxPage, ""))
-	for _, w := range all.Items {
-		if w.StrandsFilesOn(node) {
-			text += "; the cluster will not get these files: " + output.Printable(w.Text)
-		}
 	}
 	if s, _ := command.InvokeWith(c, c.API.Setting, "log.archive", api.Stale()); s.Value == "false" {
 		text += "; usher audit access will no longer show its records"

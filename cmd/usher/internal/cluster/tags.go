@@ -54,10 +54,36 @@ func (e tagEdit) apply(tags []string) []string {
 	return slices.Compact(out)
 }
 
+// setNode applies u and e as one change, after saying what the cluster loses if the node loses a tag.
+func setNode(c *command.Call, u api.NodeUpdate, e tagEdit) (n api.Node, err error) {
+	if u.Tags != nil || len(e.remove) > 0 || slices.ContainsFunc(e.add, isSiteTag) {
+		if err := announceTags(c, u, e); err != nil {
+			return n, err
+		}
+	}
+
+	err = c.KeepingFiles(func(files api.Option) error {
+		n, err = command.Request(c, func(ctx context.Context) (api.Node, error) { return updateNode(ctx, c.API, c.Arg(0), u, e, files) })
+		return err
+	})
+	return n, err
+}
+
+func announceTags(c *command.Call, u api.NodeUpdate, e tagEdit) error {
+	if u.Tags == nil {
+		n, err := command.InvokeWith(c, c.API.Node, c.Arg(0))
+		if err != nil {
+			return err
+		}
+		u.Tags = new(e.apply(n.Tags))
+	}
+	return c.AnnounceRemoval(c.Arg(0), api.RemovalSpec{Tags: u.Tags})
+}
+
 // updateNode applies u and e as one change. If the node changes after its tags were read, it starts over, until ctx ends.
-func updateNode(ctx context.Context, client *api.Client, name string, u api.NodeUpdate, e tagEdit) (api.Node, error) {
+func updateNode(ctx context.Context, client *api.Client, name string, u api.NodeUpdate, e tagEdit, files api.Option) (api.Node, error) {
 	if e.empty() {
-		return client.UpdateNode(ctx, name, u)
+		return client.UpdateNode(ctx, name, u, files)
 	}
 	for {
 		n, err := client.Node(ctx, name)
@@ -65,7 +91,7 @@ func updateNode(ctx context.Context, client *api.Client, name string, u api.Node
 			return n, err
 		}
 		u.Tags = new(e.apply(n.Tags))
-		n, err = client.UpdateNode(ctx, string(n.ID), u, api.IfMatch(n.Etag))
+		n, err = client.UpdateNode(ctx, string(n.ID), u, api.IfMatch(n.Etag), files)
 		if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodePrecondition {
 			return n, err
 		}

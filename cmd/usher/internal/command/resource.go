@@ -64,8 +64,13 @@ func (n Resource[T, S]) Set(name, etag string, spec S, change func(*Call, *S) er
 	if err := change(n.Call, &spec); err != nil {
 		return err
 	}
-	one, err := RequestGuarded(n.Call, func(ctx context.Context, widen api.Option) (T, error) {
-		return n.put(ctx, name, spec, api.IfMatch(etag), widen)
+
+	var one T
+	err := n.KeepingFiles(func(files api.Option) (err error) {
+		one, err = RequestGuarded(n.Call, func(ctx context.Context, widen api.Option) (T, error) {
+			return n.put(ctx, name, spec, api.IfMatch(etag), widen, files)
+		})
+		return err
 	})
 	if err != nil {
 		return err

@@ -268,12 +268,14 @@ func joinTokenRevoke(c *command.Call) error {
 func (h *Host) leaveCommand() *cli.Command {
 	return &cli.Command{
 		Name: "leave", Usage: "remove this machine from its cluster permanently",
-		Description: "The cluster removes the node, and its agent stops. --purge also deletes the node's identity, log and caches, " +
+		Description: "Once other nodes have its library files, the cluster removes the node, and its agent stops. " +
+			"--purge also deletes the node's identity, log and caches, " +
 			"so that the machine can join again; other files in the data directory are kept. --purge also works without a " +
 			"running agent, for a node that has already been removed with usher node remove.",
 		Flags: append([]cli.Flag{
 			command.BoolFlag("purge", "remove the node's files from the data directory"),
-			command.BoolFlag("force", "leave even if the cluster would lose its quorum"),
+			command.AbandonFilesFlag(),
+			command.BoolFlag("force", "leave even if the cluster would lose its quorum; implies --abandon-files"),
 			command.YesFlag(),
 		}, command.ConfigFlags("data-dir")...),
 		Action: h.LocalAction(command.Exactly(0), h.leave),
@@ -309,11 +311,16 @@ func (h *Host) leave(c *command.Call) error {
 		}
 		what = " and remove its files in " + cfg.DataDir
 	}
-	if err := c.Confirm("remove node %s from cluster %s permanently%s%s", s.Node.Name, s.Cluster.Name, what,
-		cluster.RemovalWarning(c, s.Node.Name)); err != nil {
+
+	if err := c.AnnounceRemoval(string(s.Node.ID), api.RemovalSpec{}); err != nil {
 		return err
 	}
-	err = c.Do(func(ctx context.Context) error { return c.API.RemoveNode(ctx, string(s.Node.ID), c.CLI.Bool("force")) })
+	if err := c.Confirm("remove node %s from cluster %s permanently%s%s", s.Node.Name, s.Cluster.Name, what,
+		cluster.RemovalWarning(c)); err != nil {
+		return err
+	}
+
+	err = cluster.RemoveNode(c, s.Node.ID)
 	if err != nil && !command.IsCode(err, api.CodeRemoved) {
 		return err
 	}

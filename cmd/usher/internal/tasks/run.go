@@ -305,6 +305,8 @@ func findOccurrence(c *command.Call, task, due string) (string, error) {
 			return "", err
 		case len(l.Items) == 0:
 			return "", command.Failed("see usher task show "+task, "task %s has not run yet", task)
+		case l.Items[0].Of != "":
+			return partOf(c, l.Items[0]), nil
 		}
 		return l.Items[0].ID, nil
 	}

@@ -179,11 +179,8 @@ func taskList(c *command.Call) error {
 	return c.PrintState(l, l.Meta, func(o *output.Printer) {
 		var rows [][]string
 		for _, t := range l.Items {
-			last, ended := "", ""
-			if t.Last != nil {
-				last, ended = t.Last.State, c.RelativeTime(lastRunTime(*t.Last))
-			}
-			row := []string{t.Name, TaskWork(t.TaskSpec), schedule(t.TaskSpec), nextText(c.Program, t), last, ended}
+			last, at := lastResult(t)
+			row := []string{t.Name, TaskWork(t.TaskSpec), schedule(t.TaskSpec), nextText(c.Program, t), last, c.RelativeTime(at)}
 			if runs {
 				row = append(row, runBars(t.Runs), runTime(t.Usual))
 			}
@@ -324,6 +321,7 @@ func taskPrint(c *command.Call, t api.Task, due int) error {
 			"labels", strings.Join(t.Labels, ", "),
 			"by", t.By,
 		)
+		printFailures(c, o, t)
 		printChain(c, o, t)
 		if due = min(due, len(t.Next)); due > 0 {
 			o.Line("")

@@ -117,7 +117,13 @@ func (t *tx) recordResult(o *Occurrence) {
 	switch {
 	// One failed part is enough. Waiting for the others would hide it for as long as they take.
 	case o.State.Failed():
-		row.add(failureOf(o, failedNodes(t.txn, o)))
+		failure := failureOf(o, failedNodes(t.txn, o))
+		values := sortedValues(o.Values)
+		isRepetition := slices.ContainsFunc(row.Open, func(old Failure) bool { return slices.Equal(old.Values, values) })
+		if isRepetition { // A person who repeats an external run by hand has not broken the task's own schedule.
+			failure.Values = values
+		}
+		row.add(failure)
 
 	// A single slow run is what the policy is for. A second one shows that the task no longer finishes.
 	case o.isSuperseded():

@@ -134,6 +134,11 @@ func TestFailureStaysUntilTheSameWorkSucceeds(t *testing.T) {
 			r.apply(&RequestRun{Task: r.task, Values: []Pair{{"file", "a"}}})
 			r.start(r.view().LastOccurrence(r.task).ID())(true)
 		}, ""},
+		"a failed repetition by hand": {func(r runs) {
+			r.fail("a")
+			r.apply(&RequestRun{Task: r.task, Values: []Pair{{"file", "a"}}})
+			r.start(r.view().LastOccurrence(r.task).ID())(false)
+		}, "failed a"},
 		"a failure that ends late": {func(r runs) {
 			end := r.start(r.request(""))
 			r.succeed("")

@@ -381,3 +381,43 @@ func TestPlannedRestartRecordsNoLostNode(t *testing.T) {
 		}
 	})
 }
+
+// withTwoReplicas is like withOnlyCopy, after n2 has fetched the file too.
+func withTwoReplicas(t *testing.T) *Cluster {
+	c := withOnlyCopy(t)
+	c.succeeds(c.Node(1).API().UpdateNode(t.Context(), "n2", api.NodeUpdate{Tags: &[]string{"files"}}))
+	time.Sleep(2 * time.Minute)
+	return c
+}
+
+func TestDrainedNodesDoNotRelyOnEachOther(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := withTwoReplicas(t)
+		ctx, client := t.Context(), c.Node(1).API()
+		c.succeeds(client.Drain(ctx, "n2", api.StateChange{}))
+		c.succeeds(client.Drain(ctx, "n3", api.StateChange{}))
+
+		p, _ := errors.AsType[*api.Problem](client.RemoveNode(ctx, "n3", false))
+		if p == nil || p.Code != api.CodeFilesStranded || !strings.Contains(p.Next, "usher node activate n2") {
+			t.Errorf("the error is %+v, want a refusal that advises activating n2", p)
+		}
+	})
+}
+
+func TestNodeThatCannotBeAskedMayHaveUnpublishedChanges(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := withTwoReplicas(t)
+		ctx, client := t.Context(), c.Node(1).API()
+		c.Node(3).Crash()
+		time.Sleep(time.Minute)
+		c.WaitCentral()
+
+		err := client.RemoveNode(ctx, "n3", false, api.OnlyCopies(api.FilesKeep))
+		if problemCode(err) != string(api.CodeFilesStranded) {
+			t.Errorf("a removal that was waiting for n3 = %v, want a refusal", err)
+		}
+		testkit.OK(t, client.RemoveNode(ctx, "n3", false))
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
@@ -18,10 +19,12 @@ type Sole struct {
 	Unpublished int    `json:"unpublished"` // changes in a writable folder, up to maxMissing
 	Example     string `json:"example"`     // the path of one of them
 	Blocked     string `json:"blocked"`     // why some changes will not be published unless a person acts
+	Delay       string `json:"delay"`       // why Example is not published yet, although it may be later
+	Unknown     bool   `json:"unknown"`     // the folder may have further changes, because no scan has finished in time
 }
 
-// Any reports whether the others lack anything.
-func (s Sole) Any() bool { return s.Files+s.Past+s.Unpublished > 0 }
+// Any reports whether the others lack anything, or may do so.
+func (s Sole) Any() bool { return s.Files+s.Past+s.Unpublished > 0 || s.Unknown }
 
 // OwnFolders returns the names of the libraries that this node keeps a replica of, whatever their tags are.
 func (l *Libraries) OwnFolders() []string { return slices.Sorted(maps.Keys(l.cfg.Folders)) }
@@ -123,12 +126,17 @@ func (l *Libraries) Sole(ctx context.Context, library, revision uint64, keepers 
 	return out, nil
 }
 
+// soleScanWait is how long Sole waits for a scan of a writable folder.
+const soleScanWait = 4 * time.Second
+
 // soleChanges counts the changes in a writable folder that are not published yet.
 func (r *replica) soleChanges(ctx context.Context) (out Sole) {
 	if !r.shared.Load() {
 		return out
 	}
-	paths := r.unpublishedPaths(ctx)
+	asked := time.Now()
+	paths := r.unpublishedPaths(ctx, soleScanWait)
+	out.Unknown = !r.scannedAfter(asked)
 	if len(paths) == 0 {
 		return out
 	}
@@ -144,6 +152,11 @@ func (r *replica) soleChanges(ctx context.Context) (out Sole) {
 		out.Blocked = c.refused[0].Why
 	case c.gone != nil:
 		out.Blocked = c.gone.Error()
+	case c.err != nil:
+		out.Delay = c.err.Error()
+	case c.delayed.Why != "":
+		out.Example = c.delayed.Path
+		out.Delay = c.delayed.Why
 	}
 	return out
 }

@@ -22,7 +22,7 @@ func (l *Libraries) Unpublished(ctx context.Context, library uint64) (paths []st
 		return nil, nil
 	}
 	if r, err := l.replicaOf(library); err == nil {
-		paths = r.unpublishedPaths(ctx)
+		paths = r.unpublishedPaths(ctx, time.Second)
 	}
 	for _, c := range v.Carriers(library) {
 		if c.Node == l.cfg.Node.Self {
@@ -40,9 +40,9 @@ func (l *Libraries) Unpublished(ctx context.Context, library uint64) (paths []st
 	return slices.Compact(paths), silent
 }
 
-// unpublishedPaths first waits briefly for a new scan.
-func (r *replica) unpublishedPaths(ctx context.Context) []string {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+// unpublishedPaths first waits for a new scan, at most for the given time.
+func (r *replica) unpublishedPaths(ctx context.Context, wait time.Duration) []string {
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for asked := time.Now(); !r.scannedAfter(asked); {
 		if cadence.Sleep(ctx, 20*time.Millisecond) != nil {
@@ -57,6 +57,6 @@ func (r *replica) unpublishedPaths(ctx context.Context) []string {
 func (l *Libraries) serveUnpublished(w http.ResponseWriter, r *http.Request) {
 	library, _ := strconv.ParseUint(r.PathValue("library"), 10, 64) // admit refuses an invalid number.
 	if c, ok := l.admit(w, r, library); ok {
-		_ = json.NewEncoder(w).Encode(c.unpublishedPaths(r.Context())) // The client detects a truncated response.
+		_ = json.NewEncoder(w).Encode(c.unpublishedPaths(r.Context(), time.Second)) // The client detects a truncated response.
 	}
 }

@@ -71,8 +71,9 @@ type changes struct {
 	sending     []string // files that are being published; replaced, and never modified
 	written     []string // changed files with one writer
 	refused     []Refused
-	unpublished tally // changes that are overdue or refused
-	err         error // why scanning or publishing fails
+	delayed     Refused // one of differing that waits for a known reason
+	unpublished tally   // changes that are overdue or refused
+	err         error   // why scanning or publishing fails
 	gone        *GoneError
 	lost        []string        // paths of deleted files whose deletion is not published yet
 	confirmed   map[string]bool // deletions that an operator has confirmed
@@ -187,6 +188,7 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder.Skipped, since map[string]time.Time) {
 	var refused []Refused
 	var late tally
+	var delayed Refused
 	differing := slices.Collect(maps.Keys(skipped))
 	for path, why := range skipped {
 		if refused = append(refused, Refused{path, why}); time.Since(since[path]) >= overdue {
@@ -211,6 +213,9 @@ func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder
 		counts := s.withheld != "" || !s.idle && s.movedTo == "" && (s.refused != "" || !s.NeedsHash())
 		if counts && !folder.IsDirEntry(path) {
 			differing = append(differing, path)
+			if why != "" && path > delayed.Path {
+				delayed = Refused{path, why}
+			}
 		}
 		if counts && time.Since(later(s.first, s.heldAt)) >= limit {
 			late.add(path, why)
@@ -219,6 +224,7 @@ func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder
 	slices.SortFunc(refused, func(a, b Refused) int { return strings.Compare(a.Path, b.Path) })
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.changes.delayed = delayed
 	r.changes.differing = differing[:min(len(differing), maxMissing)]
 	r.changes.refused, r.changes.unpublished = refused[:min(len(refused), maxMissing)], late
 }

@@ -40,6 +40,6 @@ func LacksZoneFile(zone string) bool {
 		return false
 	}
 
-	_, err := os.Stat(filepath.Join("/usr/share/zoneinfo", zone))
+	_, err := os.Stat(filepath.Join(cmp.Or(os.Getenv("TZDIR"), "/usr/share/zoneinfo"), zone))
 	return errors.Is(err, fs.ErrNotExist)
 }

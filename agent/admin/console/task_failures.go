@@ -71,6 +71,18 @@ func (v *request) valuesFor(t api.Task) []field {
 	return []field{f}
 }
 
+// runCommand returns the command that starts a run with the values that valuesFor preselects.
+func runCommand(t api.Task) string {
+	words := []string{"usher", "task", "run", t.Name}
+	if t.Failed != nil && len(t.Failed.Runs) > 0 {
+		values := t.Failed.Runs[0].Values
+		for _, name := range slices.Sorted(maps.Keys(values)) {
+			words = append(words, "--value", name+"="+values[name])
+		}
+	}
+	return command(append(words, "--follow")...)
+}
+
 // repeatedValues returns the values of the failed run that was chosen in the field of valuesFor. id is empty if none was.
 func (v *request) repeatedValues(task, id string) (map[string]string, error) {
 	if id == "" {

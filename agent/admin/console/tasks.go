@@ -168,7 +168,9 @@ func (v *request) TaskNote(t api.Task) string {
 }
 
 // NeedsAttention reports whether a task's row is highlighted as a problem.
-func (v *request) NeedsAttention(t api.Task) bool { return t.Failed != nil || v.TaskBadge(t).Class == "bad" }
+func (v *request) NeedsAttention(t api.Task) bool {
+	return t.Failed != nil || v.TaskBadge(t).Class == "bad"
+}
 
 // NextTime describes when a task runs next.
 func (v *request) NextTime(t api.Task) string {
@@ -196,7 +198,7 @@ func runDialog(v *request) (*dialog, error) {
 	q := &dialog{
 		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("This task %s. Its schedule is not affected.", v.Does(t.TaskSpec))},
 		Fields:  append(v.valuesFor(t), v.nodesFor(t)...),
-		Command: command("usher", "task", "run", t.Name, "--follow"), Do: v.T("Run now"), Back: at("tasks", t.Name),
+		Command: runCommand(t), Do: v.T("Run now"), Back: at("tasks", t.Name),
 	}
 	if t.Usual > 0 {
 		q.Text = append(q.Text, v.T("It usually takes %s.", v.Took(t.Usual.D())))

@@ -2,6 +2,7 @@ package removal
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -23,12 +24,15 @@ type replica struct {
 	node    *fsm.Node
 	keepers []peer.ID // the live nodes that have a replica both before and after the change
 	sole    library.Sole
+
+	draining string // the name of a node that would be a keeper if it were not draining, or ""
+	isAlone  bool   // no other replica leaves with it or drains, so no other node has what the keepers lack
 }
 
 const (
 	solePath = "/v1/internal/sole-files"
 	// soleTimeout allows for a scan of the folder, and for comparing the largest library with a new replica.
-	soleTimeout = 5 * time.Second
+	soleTimeout = 8 * time.Second
 )
 
 // soleQuery has the arguments of library.Libraries.Sole.
@@ -71,20 +75,33 @@ func (k Checker) leavingReplicas(c *rest.Call, ch change) []replica {
 
 func (k Checker) soleOf(ctx context.Context, c *rest.Call, ch change, r replica) library.Sole {
 	q := soleQuery{Library: r.library.ID(), Revision: ch.View.Revision(), Keepers: r.keepers}
+	var response soleResponse
+	err := errNotAsked
 	switch {
 	case r.node.ID == c.Self():
-		if sole, err := k.Files.Sole(ctx, q.Library, q.Revision, q.Keepers); err == nil {
-			return sole
-		}
+		response.Sole, err = k.Files.Sole(ctx, q.Library, q.Revision, q.Keepers)
 	case ch.Alive(r.node.ID):
-		var response soleResponse
-		if c.Peers().Call(ctx, r.node.ID, http.MethodPost, solePath, q, &response) == nil {
-			return response.Sole
-		}
+		err = c.Peers().Call(ctx, r.node.ID, http.MethodPost, solePath, q, &response)
+	}
+	if err == nil {
+		return response.Sole
 	}
 
-	// The node is down, runs an older version, or cannot open its folder.
-	return library.SoleByState(ch.View, q.Library, q.Keepers)
+	// The node is down or silent, runs an older version, or cannot open its folder. The state does not know its unpublished changes.
+	sole := library.SoleByState(ch.View, q.Library, q.Keepers)
+	problem, hasResponded := errors.AsType[*api.Problem](err)
+	isOlder := hasResponded && problem.Status == http.StatusNotFound
+	isSilent := !hasResponded && r.node.ID != c.Self() && !ch.isDown(r.node)
+	wasWaiting := c.Request.Header.Get(api.HeaderFiles) == api.FilesKeep
+	sole.Unknown = r.library.Mode == fsm.ModeFolder && (isSilent || wasWaiting && !isOlder)
+	return sole
+}
+
+var errNotAsked = errors.New("the node is not running")
+
+func (ch change) isDown(n *fsm.Node) bool {
+	seen := ch.Node(n).Status
+	return seen == peer.StatusFailed || seen == peer.StatusLeft
 }
 
 // ownFolders returns a function that reports whether a node's configuration has a folder for a library, so that it keeps a replica
@@ -109,7 +126,8 @@ func (ch change) leaving(l *fsm.Library, hasOwnFolder func(*fsm.Library, *fsm.No
 		return nil
 	}
 
-	var keepers, draining []peer.ID
+	var keepers []peer.ID
+	var draining string
 	for _, n := range ch.View.Nodes() {
 		hasReplica := ch.View.Carrier(l.ID(), n.ID) != nil
 		isSelected := library.Carries(l, n, false)
@@ -121,19 +139,17 @@ func (ch change) leaving(l *fsm.Library, hasOwnFolder func(*fsm.Library, *fsm.No
 		case !stays && hasReplica && (isSelected || n.ID == ch.removed):
 			out = append(out, replica{library: l, node: n})
 		case !stays || !ch.Alive(n.ID):
-		case n.State == peer.StateDraining:
-			draining = append(draining, n.ID)
+		case n.State == peer.StateDraining: // An autoscaler drains and removes several nodes at once, so they must not rely on each other.
+			draining = n.Name
 		default:
 			keepers = append(keepers, n.ID)
 		}
 	}
 
-	// An autoscaler drains and removes several nodes at once, so they must not rely on each other.
-	if len(keepers) == 0 {
-		keepers = draining
-	}
 	for i := range out {
 		out[i].keepers = keepers
+		out[i].draining = draining
+		out[i].isAlone = len(out) == 1 && draining == ""
 	}
 	return out
 }
@@ -141,8 +157,7 @@ func (ch change) leaving(l *fsm.Library, hasOwnFolder func(*fsm.Library, *fsm.No
 // describe says what only the replica has, and whether another node will get it.
 func (r replica) describe(ch change) api.SoleFiles {
 	out := api.SoleFiles{Library: r.library.Name, Node: rest.RefOf(ch.View, r.node.ID), Outlook: api.OutlookStranded}
-	out.Text = fmt.Sprintf("only node %s has %s of library %s, such as %q", r.node.Name, countText(r.sole), r.library.Name,
-		excerpt.Of(r.sole.Example, 80))
+	out.Text = r.losses()
 	status := "usher library status " + r.library.Name
 
 	var fetching []string
@@ -152,8 +167,8 @@ func (r replica) describe(ch change) api.SoleFiles {
 		}
 	}
 
-	switch seen := ch.Node(r.node).Status; {
-	case seen == peer.StatusFailed || seen == peer.StatusLeft:
+	switch {
+	case ch.isDown(r.node):
 		out.Text += ", and it is down"
 		out.Next = "start " + r.node.Name
 		if r.node.ID == ch.removed {
@@ -162,6 +177,13 @@ func (r replica) describe(ch change) api.SoleFiles {
 	case !ch.Alive(r.node.ID): // It may only be slow.
 		out.Text += ", and it does not respond"
 		out.Next = "see what usher status says about " + r.node.Name
+	case countText(r.sole) == "":
+		out.Text += ", and it has not checked its folder in time"
+		out.Next = "see what usher status says about " + r.node.Name
+		out.Outlook = api.OutlookPending
+	case len(r.keepers) == 0 && r.draining != "":
+		out.Text += ", and the other replicas are draining too"
+		out.Next = "first activate one of them: usher node activate " + r.draining
 	case len(r.keepers) == 0:
 		out.Text += ", and no other running node keeps a replica"
 		out.Next = r.howToReplicate(ch)
@@ -171,12 +193,29 @@ func (r replica) describe(ch change) api.SoleFiles {
 	case len(fetching) == 0:
 		out.Text += ", and the other replicas are stuck"
 		out.Next = "correct what " + status + " shows"
+	case r.sole.Delay != "":
+		out.Text += ", which it has not published yet: " + r.sole.Delay
+		out.Next = "wait, or correct that"
+		out.Outlook = api.OutlookPending
 	default:
 		out.Text += "; they are being copied to " + excerpt.List(fetching, 3, ", ")
 		out.Next = "wait; " + status + " shows what delays them"
 		out.Outlook = api.OutlookPending
 	}
 	return out
+}
+
+// losses says what would leave the cluster with the replica.
+func (r replica) losses() string {
+	count := countText(r.sole)
+	example := excerpt.Of(r.sole.Example, 80)
+	switch {
+	case count == "":
+		return fmt.Sprintf("node %s may have unpublished changes of library %s", r.node.Name, r.library.Name)
+	case r.isAlone:
+		return fmt.Sprintf("only node %s has %s of library %s, such as %q", r.node.Name, count, r.library.Name, example)
+	}
+	return fmt.Sprintf("node %s has %s of library %s that no remaining active node has, such as %q", r.node.Name, count, r.library.Name, example)
 }
 
 // howToReplicate advises on a library that has no other replica.

@@ -30,6 +30,17 @@ func (c *Call) AnnounceRemoval(node string, spec api.RemovalSpec) error {
 	return c.AnnounceFiles(preview.Files)
 }
 
+// AnnounceReplacement warns of the files that would leave the cluster if another machine replaced a node now.
+func (c *Call) AnnounceReplacement(node string) {
+	ctx, cancel := c.withTimeout()
+	defer cancel()
+	preview, _ := c.API.PreviewRemoval(ctx, node, api.RemovalSpec{}) // The token's creation reports any error.
+
+	for _, f := range preview.Files {
+		c.Warn("%s; its replacement does not get them, so before that joins: %s", f.Text, f.Next)
+	}
+}
+
 // AnnounceFiles is the part of AnnounceRemoval that concerns libraries.
 func (c *Call) AnnounceFiles(all []api.SoleFiles) (refusal error) {
 	for _, f := range all {

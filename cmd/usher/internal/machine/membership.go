@@ -210,6 +210,9 @@ func (h *Host) joinTokenCommand() *cli.Command {
 
 func (h *Host) joinTokenCreate(c *command.Call) error {
 	spec := api.JoinTokenSpec{Uses: c.CLI.Int("uses"), TTL: api.Duration(c.CLI.Duration("ttl")), Replace: c.CLI.String("replace")}
+	if spec.Replace != "" {
+		c.AnnounceReplacement(spec.Replace)
+	}
 	t, err := command.InvokeWith(c, c.API.CreateJoinToken, spec)
 	if err != nil {
 		return err

@@ -219,7 +219,7 @@ func (a *Agent) buildAdmin(r *running) {
 		Backend: r.backend, Peers: a.calls, Hosts: apiHosts(cfg, a.advertise), SocketUser: a.socketUser(),
 		ValidateTask: run.Validate, ValidateSetting: projected.ValidateSetting, ValidateRule: rules.Check,
 		CheckPorts: r.ports.Check, CheckPortsBetween: r.ports.CheckChange,
-		ValidateApplication: r.validateApplication, HostProblems: projected.HostProblems,
+		ValidateApplication: r.validateApplication, HostProblems: projected.HostProblems, PageLife: projection.PageLife,
 		ValidateProvider: projection.ValidateProvider, TryProvider: projected.TryProvider, TryDirectory: projected.TryDirectory,
 		ProviderMetadata: projected.ProviderMetadata, HashPassword: r.passwords.Hash,
 		Egress: a.egress, OutageFile: filepath.Join(cfg.DataDir, datadir.Outage),

@@ -110,6 +110,7 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 			}
 			st := local.Status()
 			e.FromCluster, e.Builtin = local.Config().FromCluster || local.Config().Shared, local.Config().Builtin
+			e.CertificateEnds = max(st.CertificateEnds.Unix(), 0)
 			if e.NoReload = st.NoReload; st.Health != peer.Dead {
 				e.ListHash = st.Listing.Hash
 				if v.FeatureLevel() < engine.LevelDiscards {

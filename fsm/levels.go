@@ -73,7 +73,8 @@ const (
 	LevelLocalRoles      = 14 // a local user has an own entry in sign_in.roles, which is removed with the user
 	LevelSteadyRuns      = 14 // starts extend leases, a late all-of is recorded, restarts keep own tasks, and any reload can spread
 
-	LevelFailures = 15 // the failures of tasks are recorded apart from their history
+	LevelFailures  = 15 // the failures of tasks are recorded apart from their history
+	LevelOwnRoutes = 15 // each door forwards its users to a shared engine itself
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

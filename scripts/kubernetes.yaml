@@ -64,7 +64,7 @@ spec:
             periodSeconds: 2
             failureThreshold: 1800 # a restart would not help, and the node still votes
           readinessProbe: # not ?local, because a door whose engine fails later still serves through the others
-            httpGet: {path: /usher/status, port: door}
+            httpGet: {path: "/usher/status?door", port: door}
             periodSeconds: 2
           lifecycle:
             preStop:

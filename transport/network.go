@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"net"
 )
 
@@ -32,7 +33,20 @@ func (System) DialContext(ctx context.Context, network, addr string) (net.Conn, 
 	return d.DialContext(ctx, network, addr)
 }
 
-// LookupHost implements Network.
+// LookupHost implements Network. It reports that a name does not exist only if the name servers say so for every search domain.
 func (System) LookupHost(ctx context.Context, host string) ([]string, error) {
-	return net.DefaultResolver.LookupHost(ctx, host)
+	return lookUp(ctx, net.DefaultResolver, host)
+}
+
+func lookUp(ctx context.Context, r *net.Resolver, host string) ([]string, error) {
+	found, err := r.LookupHost(ctx, host)
+	failure, _ := errors.AsType[*net.DNSError](err)
+	if failure == nil || !failure.IsNotFound {
+		return found, err
+	}
+
+	// That error is about the bare name, even if the zone of a search domain has failed. A strict lookup tells, but cannot come first,
+	// because it also fails if only the query for IPv6 addresses does.
+	strict := net.Resolver{PreferGo: r.PreferGo, Dial: r.Dial, StrictErrors: true}
+	return strict.LookupHost(ctx, host)
 }

@@ -48,7 +48,8 @@ func socketDelivers(c net.Conn) bool {
 			return false
 		}
 		// Data that a local firewall or a missing route holds back has never been sent, so it is not retransmitted either.
-		heldBack := info.Notsent_bytes > 0 && info.Unacked == 0
+		// A slow peer whose receive window is full holds data back too, but has not lost the connection.
+		heldBack := info.Notsent_bytes > 0 && info.Unacked == 0 && info.Snd_wnd > 0
 		return info.State == unix.BPF_TCP_ESTABLISHED && info.Retransmits == 0 && !heldBack
 	})
 }

@@ -144,6 +144,8 @@ type Config struct {
 	HashPassword func(ctx context.Context, password string) (string, error)
 	// HostProblems describes what prevents users from reaching an application's hosts. With a nil application it checks all hosts.
 	HostProblems func(fsm.View, *fsm.Application) []string
+	// PageLife returns how long the doors let an application's sessions with a WebSocket live. It may be nil.
+	PageLife func(fsm.View, *fsm.Application) func(documents []string) time.Duration
 
 	// Figures holds the statistics of the last 24 hours.
 	Figures *stats.Keeper
@@ -238,7 +240,7 @@ func New(cfg Config) *Server {
 		Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
 		Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort, Files: cfg.Files, Seal: cfg.Seal,
 		ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
-		AppData: cfg.AppData,
+		AppData: cfg.AppData, PageLife: cfg.PageLife,
 	}
 	removals := removal.Checker{Overview: summary, Files: cfg.Files, TaskRules: cfg.TaskRules, UsableRules: cfg.UsableRules}
 	routes := slices.Concat(

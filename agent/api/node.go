@@ -150,6 +150,8 @@ type Engine struct {
 	// AbsentSessions counts those of a shared engine's Sessions whose node has stopped. They cannot be listed, moved or closed until
 	// their next request.
 	AbsentSessions int `json:"absent_sessions,omitempty"`
+	// SameServer names the active shared engines of other applications that have this one's URL. Lists omit it.
+	SameServer []string `json:"same_server,omitempty"`
 }
 
 // Values of Engine.Origin.

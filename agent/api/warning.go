@@ -126,7 +126,7 @@ const (
 	WarnLibraryMissing  = "library_missing"  // no reachable replica has all files
 	WarnBackupOverdue   = "backup_overdue"   // a node has not completed its scheduled backup
 	WarnLicense         = "license"          // the license expires soon, has expired, or is too small
-	WarnCertificateEnds = "certificate_ends" // a door's certificate expires soon or has expired
+	WarnCertificateEnds = "certificate_ends" // a door's or an engine's certificate expires soon or has expired
 	WarnReceiverFailing = "receiver_failing" // a receiver has not accepted its notifications for five minutes
 	WarnTokenEnds       = "token_ends"
 	WarnTest            = "test"           // a test alarm; nothing is wrong

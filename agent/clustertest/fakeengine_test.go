@@ -25,6 +25,7 @@ import (
 //	/stall?ms=N  half a response, a pause of N ms, and the rest
 //	/cut         half a response, and then closes the connection
 //	/vanish      closes the connection
+//	/ntlm        401 unless the request repeats the challenge of its connection
 //	/ws          a WebSocket that echoes
 //	/health      for probes
 type fakeEngine struct {
@@ -121,6 +122,12 @@ func (e *fakeEngine) handler() http.Handler {
 	})
 	mux.HandleFunc("/vanish", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	mux.HandleFunc("/stats", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "busy 3\n") })
+	mux.HandleFunc("/ntlm", func(w http.ResponseWriter, r *http.Request) {
+		if challenge := "NTLM " + e.node.Name + r.RemoteAddr; r.Header.Get("Authorization") != challenge {
+			w.Header().Set("WWW-Authenticate", challenge)
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	})
 	mux.HandleFunc("/ws", e.websocket)
 	mux.HandleFunc("/health", e.health)
 	mux.HandleFunc("/.well-known/", http.NotFound)

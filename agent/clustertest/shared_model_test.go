@@ -74,6 +74,43 @@ func (m *sharedModel) run() {
 			return
 		}
 	}
+	m.checkCounts()
+}
+
+// checkCounts compares each server's count with its clients, first while all work, and then after all have left.
+func (m *sharedModel) checkCounts() {
+	time.Sleep(time.Minute) // Clients that have lost their cookies leave their earlier sessions behind.
+	want := map[string]int{}
+	for _, c := range m.clients {
+		want[c.server]++
+		for range 2 {
+			c.door = m.anyOf(m.Up())
+			m.request(c, "at the end")
+		}
+	}
+
+	for _, wait := range []time.Duration{4 * time.Second, time.Minute} {
+		time.Sleep(wait)
+		for _, e := range m.enginesAt(m.anyOf(m.Up())) {
+			if e.Sessions != want[e.Name] {
+				m.T.Errorf("after %v, %s has %d sessions, want %d", wait, e.Name, e.Sessions, want[e.Name])
+			}
+		}
+		clear(want)
+	}
+}
+
+// keepingPages opens a WebSocket at another node than n, and returns a function that checks that it has survived.
+func (m *sharedModel) keepingPages(n *Node) (check func()) {
+	b := m.user(m.anyOf(m.except(n)))
+	b.Get("/")
+	ws, _ := b.dialEcho()
+	return func() {
+		defer ws.CloseNow()
+		if !echoes(m.T, ws) {
+			m.T.Errorf("a WebSocket at %s has ended with %s, want it open", b.door.Name, n.Name)
+		}
+	}
 }
 
 func (m *sharedModel) anyOf(nodes []*Node) *Node { return nodes[m.rng.IntN(len(nodes))] }
@@ -164,12 +201,14 @@ func (m *sharedModel) start(n *Node) {
 }
 
 func (m *sharedModel) kill(n *Node) {
+	defer m.keepingPages(n)()
 	n.Crash()
 	m.workWithout(n, "is killed")
 	m.start(n)
 }
 
 func (m *sharedModel) powerOff(n *Node) {
+	defer m.keepingPages(n)()
 	m.Net.Isolate(n.Host)
 	m.workWithout(n, "has no power")
 	n.Crash()
@@ -177,12 +216,14 @@ func (m *sharedModel) powerOff(n *Node) {
 }
 
 func (m *sharedModel) freeze(n *Node) {
+	defer m.keepingPages(n)()
 	m.Net.Isolate(n.Host)
 	m.workWithout(n, "is frozen")
 	m.Net.HealAll()
 }
 
 func (m *sharedModel) restart(n *Node) {
+	defer m.keepingPages(n)()
 	n.Stop()
 	m.workWithout(n, "is stopped")
 	m.start(n)
@@ -221,6 +262,7 @@ func (m *sharedModel) cutFromServer(n *Node) {
 }
 
 func (m *sharedModel) split(n *Node) {
+	defer m.keepingPages(n)()
 	for _, other := range m.except(n) {
 		m.Net.Cut(n.Host, other.Host)
 	}

@@ -31,13 +31,31 @@ func (d *Door) reportEnding(e session.Ending) {
 		return
 	}
 	a := audit.Record{
-		Kind: audit.Ended, User: e.User, Document: e.Document, Application: d.settings().OfEngine(e.Engine.Name()).Application.Name,
+		Kind: audit.Ended, User: e.User, Document: e.Document, Application: d.applicationOf(e),
 		Session: e.Session.Short(), Reason: why,
 	}
 	if e.Client.IsValid() {
 		a.Client = e.Client.String()
 	}
 	d.cfg.Record(a)
+}
+
+// applicationOf returns the name of the application in which something has ended.
+func (d *Door) applicationOf(e session.Ending) string {
+	former, isKnown := d.applicationNames.Load(e.Engine.Name())
+	if isKnown && e.Why == ending.EngineRemoved { // The settings no longer have the application if that was removed too.
+		return former.(string)
+	}
+	return d.settings().OfEngine(e.Engine.Name()).Application.Name
+}
+
+// noteApplications updates d.applicationNames.
+func (d *Door) noteApplications() {
+	for engine := range d.owner.Engines() {
+		if name := d.settings().OfEngine(engine).Application.Name; name != "" {
+			d.applicationNames.Store(engine, name)
+		}
+	}
 }
 
 // wasStopped reports whether a node is away because its agent has announced that it stops, as in a planned restart.
@@ -61,6 +79,8 @@ func endingOf(err error) ending.Reason {
 	case silentEngine:
 		return ending.StreamIdle
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, syscall.ETIMEDOUT):
+		return ending.Stalled
+	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH): // A timeout is reported so after an ICMP error.
 		return ending.Stalled
 	}
 	return 0

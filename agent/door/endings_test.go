@@ -345,7 +345,8 @@ func (s *testCluster) addEngine(nd, other *node) {
 // silentEngine is an engine whose machine is unreachable whenever it is dead.
 type silentEngine struct{ *fakeEngine }
 
-func (silentEngine) Silent() bool { return true }
+func (silentEngine) Silent() bool   { return true }
+func (silentEngine) Responds() bool { return false }
 
 func TestConnectionsToAnUnreachableMachineEnd(t *testing.T) {
 	var got endings

@@ -74,6 +74,11 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 	}
 	x := d.newFastPath(c, r)
 	defer x.free()
+	inCookie := b.Engine
+	// The cookie may name another route, as when a load balancer alternates between doors. That needs no new cookie.
+	if own := d.ownRoute(d.cfg.Directory(), b.Engine, r.set); own != "" {
+		b.Engine = own
+	}
 	x.binding, x.node = b, b.Engine.Node()
 	d.noteToken(r, b.Session, b.Engine)
 	if r.set.ShowNode {
@@ -98,7 +103,7 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 		d.metrics.fastPath.Inc()
 		x.logBroken()
 		x.result.engine, x.result.session = b.Engine, b.Session
-		r.rememberCookies(cookie.Token{Session: b.Session, Engine: b.Engine, Issued: b.Issued, Moves: b.Moves, User: b.User})
+		r.rememberCookies(cookie.Token{Session: b.Session, Engine: inCookie, Issued: b.Issued, Moves: b.Moves, User: b.User})
 		d.recordResult(r, &x.result)
 	}
 	return done, x.failure
@@ -261,9 +266,9 @@ func (x *fastPath) fallBackFrom(err error, stale bool) bool {
 	}
 	f := session.Diagnose(context.Background(), err)
 	if x.row == nil { // the failed connection led to the owner, not to the engine
-		f = f.ForOwner()
+		return x.fallBack(f.ForOwner())
 	}
-	return x.fallBack(f)
+	return x.fallBack(x.d.blameSilence(x.engine, f, x.r.Method))
 }
 
 // headToEngine appends the header section of a user's request to a local engine.

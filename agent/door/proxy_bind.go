@@ -39,6 +39,11 @@ func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (balancer.Bi
 	if x.resumes() {
 		return balancer.Binding{}, page.PageEnded
 	}
+	// A program that keeps no cookies must finish its NTLM handshake with the server that has sent the challenge.
+	if e := x.req.conn.lastPinnedEngine(); e != "" {
+		return x.openAt(ctx, balancer.Former{Engine: e, Unproven: true}, tried)
+	}
+
 	former, pr := x.formerEngine(ctx, x.cookies.previous(), tried)
 	if pr != nil {
 		return balancer.Binding{}, pr

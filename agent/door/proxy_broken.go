@@ -41,7 +41,6 @@ func (d *Door) leaveIfBroken(c session.Claim, q *upstream.Request, set *Settings
 func (d *Door) hasOpenEngine(set *Settings) bool {
 	dir := d.cfg.Directory()
 	return dir != nil && slices.ContainsFunc(dir.Engines, func(c placement.Candidate) bool {
-		isOpen, _ := placement.Eligible(c, placement.Request{})
-		return isOpen && set.has(c.Engine) && d.cfg.Now().Sub(c.Since) >= session.BrokenAfter
+		return isOpen(c) && set.has(c.Engine) && d.cfg.Now().Sub(c.Since) >= session.BrokenAfter
 	})
 }

@@ -44,6 +44,8 @@ type exchange struct {
 	session  session.ID
 	isNew    bool               // the current attempt opens a new session on a remote engine
 	spare    *routes.Route      // another route to the engine of the current attempt, which then need not wait for its own; or nil
+	waited   bool               // the request has waited for an engine to return
+	history  *session.History   // set while this node adopts the session from another route
 	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
 	stream   *admission         // set if the response is an event stream
 	auth     *authResult        // nil without forward authentication
@@ -281,6 +283,11 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 	var tried []peer.EngineID
 	repeated, follows := false, 0
 	for tries := maxAttempts; tries > 0; tries-- {
+		if pr != nil && x.awaitAnyEngine(ctx, pr) {
+			tried = nil
+			tries = maxAttempts
+			b, pr = x.bind(ctx)
+		}
 		if pr != nil {
 			x.refuse(pr)
 			return
@@ -300,6 +307,7 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 		}
 		f := x.tryRoutes(ctx, b, fastFailure)
 		if fastFailure = nil; f == nil {
+			x.req.conn.notePinnedEngine(x.engine)
 			return
 		}
 		// If the client failed to send its body, that is the cause, whatever error the attempt reported.

@@ -38,7 +38,7 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 		Session: b.Session, Engine: b.Engine.Name(), Open: b.Open, Age: x.d.age(b.Issued), Document: x.document, User: x.user,
 		SignIn: x.req.sessionSignIn(), Trace: b.Trace,
 		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.MovedFrom, Left: b.Left,
-		Decided: b.Decided, From: x.d.cfg.Self,
+		Decided: b.Decided, From: x.d.cfg.Self, History: x.history,
 	}
 	if b.Open == session.OpenMove {
 		c.Moves = uint16(min(b.Moves, math.MaxUint16))
@@ -239,7 +239,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	resp, err := roundTrip(ctx, e, q, p.body, d.cfg.Now)
 	if err != nil {
 		// BeginRequest refuses dead engines, so a refused connection here means that the engine has just died.
-		f = session.Diagnose(ctx, err)
+		f = d.blameSilence(e, session.Diagnose(ctx, err), p.req.Method)
 		if !p.clientFailed() {
 			d.reportEngine(e.ID, err)
 		}
@@ -332,6 +332,7 @@ func refusalOf(resp *upstream.Response) *session.Failure {
 	}
 	f := session.Refuse(session.Refusal(code))
 	f.DeadFor, f.CircuitOpenFor = millis(resp.Header.Get(fieldDeadFor)), millis(resp.Header.Get(fieldShutFor))
+	f.Silent = resp.Header.Get(fieldSilent) != ""
 	f.Seat = readSeat(resp.Header.Get)
 	// If the owner says that the session has moved but names no valid engine, treat the session as ended.
 	if f.MovedTo = peer.EngineID(resp.Header.Get(fieldMovedTo)); f.Refusal == session.RefusedMoved && !f.MovedTo.Valid() {

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -138,31 +137,6 @@ func (x *exchange) awaitOwner(ctx context.Context, node peer.ID) *session.Failur
 		}
 	}
 	return nil
-}
-
-// enginePause is the pause between two attempts to reach an engine that may be restarting.
-const enginePause = 250 * time.Millisecond
-
-// awaitEngine repeats an attempt that failed with f while the session waits for its dead engine to restart. It returns the last failure.
-func (x *exchange) awaitEngine(ctx context.Context, b balancer.Binding, f *session.Failure) *session.Failure {
-	failAfter := x.set.Place.FailAfter
-	mayRestart := func() bool {
-		return f != nil && f.Refusal == session.RefusedDead && f.DeadFor < failAfter && !b.Opening() && x.replayable(f)
-	}
-	if !mayRestart() {
-		return f
-	}
-	end, hasRoom := x.beginWait()
-	defer end()
-	// The request needs a limit of its own, because an engine that keeps crashing is never dead for long.
-	until := x.d.cfg.Now().Add(failAfter + enginePause)
-	for hasRoom && mayRestart() && x.d.cfg.Now().Before(until) && !x.d.sockets.isClosing() {
-		if !pause(ctx, enginePause) {
-			return &session.Failure{ClientGone: true, Err: context.Cause(ctx)}
-		}
-		f = x.awaitHome(ctx, b, x.try(ctx, b, nil))
-	}
-	return f
 }
 
 // heldSize estimates the memory of a waiting request.

@@ -299,6 +299,9 @@ func (p *reply) refuse(f *session.Failure) {
 	if f.CircuitOpenFor > 0 {
 		h.Set(fieldShutFor, strconv.FormatInt(max(f.CircuitOpenFor.Milliseconds(), 1), 10))
 	}
+	if f.Silent {
+		h.Set(fieldSilent, "1")
+	}
 	writeSeat(h, f.Seat)
 	if f.MovedTo != "" {
 		h.Set(fieldMovedTo, string(f.MovedTo))

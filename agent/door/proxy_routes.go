@@ -20,9 +20,13 @@ func (d *Door) routes() routes.Table { return d.cfg.Directory().SharedRoutes() }
 
 // tryRoutes makes one attempt on b's engine, through as many nodes as that takes. It leaves the last route in x.engine.
 func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailure *session.Failure) *session.Failure {
+	x.history = nil
 	if fastFailure == nil {
-		b.Engine = x.d.peers.Route(x.directory(), b.Engine)
+		b.Engine = x.firstRoute(ctx, b)
+	} else if own := x.d.ownRoute(x.directory(), b.Engine, x.set); own != "" { // The fast path has taken that route.
+		b.Engine = own
 	}
+
 	var tried []peer.ID
 	for {
 		x.engine, x.session = b.Engine, b.Session
@@ -48,7 +52,11 @@ func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailur
 // nextRoute returns the best route to x.engine through a node that has not been tried, or nil.
 func (x *exchange) nextRoute(tried []peer.ID) *routes.Route {
 	dir := x.directory()
+	mayStayHere := x.d.ownRoute(dir, x.engine, x.set) != "" && !slices.Contains(tried, x.d.cfg.Self)
 	return dir.SharedRoutes().Detour(x.engine, func(node peer.ID) bool {
+		if mayStayHere {
+			return node != x.d.cfg.Self
+		}
 		return slices.Contains(tried, node) || x.d.peers.Avoids(dir, node)
 	})
 }

@@ -53,6 +53,7 @@ type clientConn struct {
 	trustedUnder *Settings       // the settings from which trusted was computed
 	trusted      bool
 	pins         map[*upstream.Pool]*upstream.Pin
+	pinnedEngine peer.EngineID // where the latest request on the slow path went, if the connection has pins
 	closed       bool
 }
 
@@ -150,6 +151,22 @@ func (c *clientConn) setPin(pool *upstream.Pool, p *upstream.Pin) {
 	case old != nil && old != p:
 		old.Close()
 	}
+}
+
+// notePinnedEngine records the engine that has served a request, if that or an earlier one has pinned a connection.
+func (c *clientConn) notePinnedEngine(e peer.EngineID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.pins) > 0 {
+		c.pinnedEngine = e
+	}
+}
+
+// lastPinnedEngine returns what notePinnedEngine has recorded, or "".
+func (c *clientConn) lastPinnedEngine() peer.EngineID {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.pinnedEngine
 }
 
 // token decrypts a session cookie and caches the result. It allocates only for a cookie that is new on this connection.

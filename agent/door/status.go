@@ -38,8 +38,9 @@ type statusPage struct {
 // readStatus returns the status page and its HTTP status, from local knowledge only.
 //
 // The status stays 200 if all engines are draining, full or busy, and Note explains the situation. With 503, a load balancer would
-// remove all doors and cut off the users who have sessions.
-func (d *Door) readStatus() (statusPage, int) {
+// remove all doors and cut off the users who have sessions. If doorOnly is true, the same applies while all engines fail; see
+// doorParameter.
+func (d *Door) readStatus(doorOnly bool) (statusPage, int) {
 	p := statusPage{Status: "ok", Node: d.nodeName(d.cfg.Self)}
 	needsEngine := true
 	if dir := d.cfg.Directory(); dir != nil {
@@ -56,7 +57,7 @@ func (d *Door) readStatus() (statusPage, int) {
 			}
 		}
 		p.Engines, p.Open, p.Note = len(all), balancer.CountOpen(all), set.availability(all, true)
-		needsEngine = !set.allInMaintenance(all)
+		needsEngine = !set.allInMaintenance(all) && (!doorOnly || d.isCutOff(dir))
 	}
 	switch {
 	case !d.life.serving.Load():
@@ -72,6 +73,27 @@ func (d *Door) readStatus() (statusPage, int) {
 		return p, http.StatusOK
 	}
 	return p, http.StatusServiceUnavailable
+}
+
+// isCutOff reports whether this node has lost all other nodes and all servers on other machines, so that another door may do better.
+func (d *Door) isCutOff(dir *peers.Directory) bool {
+	for name, e := range d.owner.Engines() {
+		if dir.Routes.Has(name) && e.Responds() {
+			return false
+		}
+	}
+
+	lostAny := false
+	for id := range dir.Nodes {
+		switch {
+		case id == d.cfg.Self, dir.Departed(id):
+		case !d.peers.Avoids(dir, id):
+			return false
+		default:
+			lostAny = true
+		}
+	}
+	return lostAny
 }
 
 // allInMaintenance reports whether the door has only maintenance pages to serve. The default application has no such page, so it must
@@ -91,7 +113,7 @@ func (s *Settings) allInMaintenance(engines []placement.Candidate) bool {
 // Down reports whether the status page returns 503, regardless of a drain, or would do so if another door served. The result must not
 // depend on other doors, or two that lack the HTTPS port would take turns to rely on each other.
 func (d *Door) Down() bool {
-	_, code := d.readStatus()
+	_, code := d.readStatus(false)
 	return code != http.StatusOK || d.httpsClosed()
 }
 
@@ -100,6 +122,10 @@ func (d *Door) httpsClosed() bool { return d.cfg.HTTPSClosed != nil && d.cfg.HTT
 // drainParameter is the query parameter with which the status page also returns 503 while Directory.Avoided is set. It is optional
 // because some probes must not fail then: keepalived would move its address, which breaks the open connections.
 const drainParameter = "drain"
+
+// doorParameter is the query parameter with which the status page returns 503 only if another door may do better. It is meant for
+// probes whose failure breaks the open connections, such as keepalived's.
+const doorParameter = "door"
 
 // localParameter is the query parameter with which the status page also returns 503 if this node's own engines do not work. It is
 // meant for the probe that decides whether a rollout goes on, which the healthy engines of other nodes must not satisfy.
@@ -143,7 +169,7 @@ func (d *Door) status(p *reply) {
 		p.page(page.MethodNotAllowed)
 		return
 	}
-	s, code := d.readStatus()
+	s, code := d.readStatus(p.r.URL.Query().Has(doorParameter))
 	if p.r.URL.Query().Has(drainParameter) {
 		d.draining.probed.Store(true)
 		if dir := d.cfg.Directory(); code == http.StatusOK && dir.Avoided {

@@ -13,6 +13,7 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -189,8 +190,9 @@ func (e *Engine) Dial(ctx context.Context) (net.Conn, error) {
 	defer cancel()
 	before, _ := e.Health()
 	conn, err := e.connect(ctx)
-	if after, _ := e.Health(); before == peer.Dead && after != peer.Dead {
-		// The engine is back, so probe it now. If connect did this, a probe's own connection would trigger the next probe.
+	if after, _ := e.Health(); (before == peer.Dead) != (after == peer.Dead) {
+		// The engine is back or may be restarting, so probe it now. If connect did this, a probe's own connection would trigger the next
+		// probe.
 		signal(e.probeNow)
 	}
 	return conn, err
@@ -226,7 +228,29 @@ func (e *Engine) openSocket(ctx context.Context) (net.Conn, error) {
 		_ = conn.Close() // Closing tc would try to send an alert.
 		return nil, fmt.Errorf("tls handshake with engine %s: %w", e.cfg.Name, ExplainHandshake(err, e.cfg.FromCluster))
 	}
+
+	e.mu.Lock()
+	e.certificateEnds = endsSoon(tc.ConnectionState().VerifiedChains, e.now())
+	e.mu.Unlock()
 	return tc, nil
+}
+
+// certificateWarning is how long before its expiry an engine's certificate draws a warning.
+const certificateWarning = 14 * 24 * time.Hour
+
+// endsSoon returns when the last of the verified chains expires, or the zero time if that is not soon. A certificate with a short life
+// is renewed by a program, so only the last quarter of its life counts as soon.
+func endsSoon(chains [][]*x509.Certificate, now time.Time) (ends time.Time) {
+	for _, chain := range chains {
+		first := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+		if first.NotAfter.Sub(now) > min(certificateWarning, first.NotAfter.Sub(first.NotBefore)/4) {
+			return time.Time{}
+		}
+		if first.NotAfter.After(ends) {
+			ends = first.NotAfter
+		}
+	}
+	return ends
 }
 
 // ExplainHandshake adds the remedy to an error of a TLS handshake with an engine. fromCluster means that an application defines it.

@@ -60,14 +60,15 @@ type Engine struct {
 	probeNow    chan struct{} // signals Run to probe immediately
 	changeQueue changeQueue   // notifications for RunChanges to deliver
 
-	mu            sync.Mutex
-	timing        Timing
-	probeBy       Probe // see SetProbe
-	state         healthState
-	probeDuration time.Duration  // duration of the last probe
-	probeShare    float64        // see Status.ProbePermille; 0 to 1
-	localAddr     netip.AddrPort // where the last connection went, if the engine is on this machine
-	load          loadState
+	mu              sync.Mutex
+	timing          Timing
+	probeBy         Probe // see SetProbe
+	state           healthState
+	probeDuration   time.Duration  // duration of the last probe
+	probeShare      float64        // see Status.ProbePermille; 0 to 1
+	localAddr       netip.AddrPort // where the last connection went, if the engine is on this machine
+	certificateEnds time.Time      // see Status
+	load            loadState
 }
 
 // Status is the current state of an engine. Report is shared: treat it as read-only.
@@ -82,6 +83,8 @@ type Status struct {
 	LoadHint  string  // why DriverAuto cannot measure a local engine, and what to do; this is not an error
 	Listing   Listing
 	NoReload  bool // see ProductDriver.CanReload
+
+	CertificateEnds time.Time // the expiry of the last certificate that it presented, if that is soon or has passed
 
 	ProbeDuration time.Duration // duration of the last probe
 
@@ -199,7 +202,7 @@ func (e *Engine) status() Status {
 	s := Status{
 		Health: e.state.health, Since: e.state.since, Err: e.state.err,
 		Report: e.load.report, ReportErr: e.load.err, LoadHint: e.load.hint, ProbeDuration: e.probeDuration,
-		Blocked: e.state.busy, ProbePermille: permille(e.probeShare), Listing: e.load.listing,
+		Blocked: e.state.busy, ProbePermille: permille(e.probeShare), Listing: e.load.listing, CertificateEnds: e.certificateEnds,
 	}
 	if d := e.products[e.load.settings.Driver]; d != nil {
 		s.NoReload = !d.CanReload()
@@ -270,7 +273,7 @@ func (e *Engine) Run(ctx context.Context) error {
 	for {
 		e.probe(ctx)
 		e.mu.Lock()
-		wait := jitter(e.timing.Interval, rand.Float64())
+		wait := jitter(e.state.interval(e.now(), e.timing), rand.Float64())
 		e.mu.Unlock()
 		timer := time.NewTimer(wait)
 		select {

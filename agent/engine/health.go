@@ -6,10 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"syscall"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -33,6 +32,7 @@ type healthState struct {
 	blocked  bool      // it has been busy since its last good probe, or may have been before the first
 	silent   time.Time // since when no connection has been accepted or refused; zero if one has
 	failing  time.Time // since when every probe has got a wrong response or a closed connection; zero if the last has not
+	died     time.Time // when a healthy engine last began to refuse connections
 	accepted time.Time // when the engine last accepted a connection
 	err      string    // why the last probe or dial failed; empty after a good probe
 	probed   bool      // at least one probe has finished
@@ -72,6 +72,9 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 		m.passes, m.err = 0, err
 		m.refusals = min(m.refusals+1, refusalsUntilDead)
 		if m.refusals == refusalsUntilDead {
+			if m.health == peer.Healthy {
+				m.died = now
+			}
 			m = m.withHealth(peer.Dead, now)
 		}
 	case sawConnection:
@@ -104,6 +107,18 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 	return m
 }
 
+// restartInterval is the pause between the probes of an engine that may be restarting.
+const restartInterval = 200 * time.Millisecond
+
+// interval returns the pause until the next probe. It is short while users wait for the engine's restart.
+func (m healthState) interval(now time.Time, t Timing) time.Duration {
+	usersWait := m.health != peer.Healthy && now.Sub(m.died) < t.FailAfter+time.Second
+	if usersWait {
+		return min(t.Interval, restartInterval)
+	}
+	return t.Interval
+}
+
 // longSilent reports whether the engine's machine has been unreachable for so long that it counts as gone.
 func (m healthState) longSilent(now time.Time, t Timing) bool {
 	return !m.silent.IsZero() && now.Sub(m.silent) >= max(silenceUntilDead, t.Hold)
@@ -114,6 +129,13 @@ func (e *Engine) Silent() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.state.longSilent(e.now(), e.timing)
+}
+
+// Responds reports whether the engine's machine has accepted or refused the last connection.
+func (e *Engine) Responds() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.state.silent.IsZero()
 }
 
 // FailingFor returns how long an unhealthy engine has been failing its probes without being slow or unreachable, or 0.
@@ -165,7 +187,7 @@ func (e *Engine) probe(ctx context.Context) {
 		switch late, accepts := errors.Is(err, errProbeTimeout), e.acceptsConnections(start); {
 		case late && accepts:
 			saw = sawLateProbe
-		case late, !accepts && (errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, os.ErrDeadlineExceeded)):
+		case late, !accepts && egress.Unreachable(err):
 			saw = sawSilence
 		}
 		e.observe(saw, err.Error())

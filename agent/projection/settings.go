@@ -561,6 +561,14 @@ func socketLife(v fsm.View, a *fsm.Application) time.Duration {
 	return month
 }
 
+// PageLife returns session.Limits.PageLife for an application, which is nil for the default one.
+func PageLife(v fsm.View, a *fsm.Application) func(documents []string) time.Duration {
+	v = v.For(a)
+	limits := session.Limits{MaxLife: fsm.SessionMaxLife.In(v), SocketLife: socketLife(v, a)}
+	limits.LifeByDocument, _ = limitsOf(v, a, fsm.SessionMaxLifeByDocument, document.NamesIn(v)) // An invalid list is never stored.
+	return limits.PageLife
+}
+
 // LongestSession returns the maximum session lifetime across all applications and documents.
 func LongestSession(v fsm.View) time.Duration {
 	longest := max(longestSession(v), socketLife(v, nil))

@@ -250,6 +250,8 @@ type EngineLoad struct {
 	Builtin bool
 	// Traced counts the open sessions of a shared engine that the node knows of, including those of other nodes and of stopped agents.
 	Traced int
+	// CertificateEnds is the expiry of the engine's certificate, in Unix seconds, if that is soon or has passed. Otherwise it is 0.
+	CertificateEnds int64
 }
 
 // MaxDocuments limits the documents listed per engine in a report, to keep gossip messages small.

@@ -108,10 +108,21 @@ func (h *handlers) showEngine(c *rest.Call, v fsm.View) (api.Engine, error) {
 			for _, route := range s.Routes().All(e.ID) {
 				e.Runs = append(e.Runs, runsOn(c, v, route.Node(), e.Name)...)
 			}
+			e.SameServer = activeTwins(c, v, e)
 			return e, nil
 		}
 	}
 	return api.Engine{}, rest.NotFound("node %s has no engine %q", n.Name, excerpt.Of(c.Request.PathValue("engine"), 64))
+}
+
+// activeTwins returns api.Engine.SameServer. A caller with a scope must not learn of other applications.
+func activeTwins(c *rest.Call, v fsm.View, e api.Engine) []string {
+	if c.Caller.Scope != nil {
+		return nil
+	}
+	return slices.DeleteFunc(overview.SameServer(v, e.Name), func(name string) bool {
+		return v.EngineWish(peer.MakeEngineID(e.Node.ID, name)).State == peer.StateDraining
+	})
 }
 
 // ownerOf returns the owner of the engine in the request's path if that is shared, and otherwise the node that the path names. A shared

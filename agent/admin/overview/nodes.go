@@ -8,6 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm"
@@ -143,6 +144,21 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 		}
 	}
 	return out
+}
+
+// SameServer returns the other shared engines that have the URL of the named one.
+func SameServer(v fsm.View, name string) (others []string) {
+	all := v.SharedEngines()
+	at := slices.IndexFunc(all, func(e fsm.SharedEngine) bool { return e.Name == name })
+	if at < 0 {
+		return nil
+	}
+	for _, e := range all {
+		if e.Name != name && engine.SameURL(e.Application.EngineURL(e.Name), all[at].Application.EngineURL(name)) {
+			others = append(others, e.Name)
+		}
+	}
+	return others
 }
 
 // addRoutes completes the entry of a shared engine at its owner with what the other nodes report.

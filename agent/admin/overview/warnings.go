@@ -398,6 +398,11 @@ func engineWarnings(n api.Node, load peer.Load) []api.Warning {
 				what+" passes its health probe, but responds to most new users with 404, 410, 429 or 5xx",
 				"check the engine's log; to keep new users away, run "+drain))
 		}
+		if ends := reported.CertificateEnds; ends != 0 {
+			out = append(out, NewWarning(api.WarnCertificateEnds, object,
+				"the certificate of "+what+" is valid only until "+time.Unix(ends, 0).UTC().Format(TimeFormat),
+				"renew it on the server, which gets no users without a valid one"))
+		}
 		// Only a person can tell a hung engine from one that is computing.
 		ifHung := "; if it is hung, move its users with " + drain + " --move"
 		switch {

@@ -117,7 +117,7 @@ func (h *handlers) application(c *rest.Call, v fsm.View, name string) (api.Appli
 	a, err := applicationIn(v, name)
 	if err == nil {
 		row := v.Application(name)
-		a.HostProblems = slices.Concat(h.HostProblems(v, row), h.portProblems(c, v, row), variableProblems(row))
+		a.HostProblems = slices.Concat(h.HostProblems(v, row), h.portProblems(c, v, row), variableProblems(row), duplicateProblems(v, row))
 		if w := tiedWarning(v, row); w != nil {
 			a.HostProblems = append(a.HostProblems, w.String())
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/glob"
+	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -25,7 +26,7 @@ type threat struct {
 
 // Endings implements rest.Config.Endings. It asks the nodes for their sessions only if the commands can end any.
 func (d Deps) Endings(c *rest.Call, before fsm.View, commands []fsm.Command) (out api.Endings) {
-	threats := threatsOf(before, commands, c.Now())
+	threats := d.threatsOf(before, commands, c.Now())
 	if len(threats) == 0 {
 		return out
 	}
@@ -54,7 +55,7 @@ func countEndings(sum *api.Endings, threats []threat, sessions []api.Session) {
 }
 
 // threatsOf returns the ways in which the commands end open pages. It returns none if they will be rejected.
-func threatsOf(before fsm.View, commands []fsm.Command, now time.Time) (all []threat) {
+func (d Deps) threatsOf(before fsm.View, commands []fsm.Command, now time.Time) (all []threat) {
 	var after fsm.View
 	var err error
 	switch cmd := commands[0].(type) {
@@ -80,7 +81,9 @@ func threatsOf(before fsm.View, commands []fsm.Command, now time.Time) (all []th
 		if a != nil {
 			name = a.Name
 		}
-		own := slices.Concat(signOutThreats(before, after, a), engineThreats(after, a), accessThreats(before, after, name, now))
+		own := slices.Concat(
+			signOutThreats(before, after, a), engineThreats(after, a), accessThreats(before, after, name), d.lifeThreats(before, after, name, now),
+		)
 		for _, t := range own {
 			all = append(all, threat{func(s api.Session) bool {
 				return cmp.Or(s.Application, fsm.DefaultApplication) == name && t.hits(s)
@@ -93,7 +96,7 @@ func threatsOf(before fsm.View, commands []fsm.Command, now time.Time) (all []th
 func concernsUsers(cmd fsm.Command) bool {
 	switch cmd.(type) {
 	case *fsm.SetSetting, *fsm.UnsetSetting, *fsm.PutApplication, *fsm.RemoveApplication, *fsm.PutProvider, *fsm.PutGrant,
-		*fsm.RemoveGrant, *fsm.PutUser, *fsm.RemoveUser, *fsm.UpdateNode:
+		*fsm.RemoveGrant, *fsm.PutUser, *fsm.RemoveUser, *fsm.UpdateNode, *fsm.ApplyLicense:
 		return true
 	}
 	return false
@@ -128,7 +131,7 @@ func engineThreats(after fsm.View, a *fsm.Application) (all []threat) {
 	next := after.Application(a.Name)
 	for _, n := range after.Nodes() {
 		for _, name := range a.EngineNames {
-			stays := next.EngineURL(name) == a.EngineURL(name) && next.Selects(n)
+			stays := engine.SameURL(next.EngineURL(name), a.EngineURL(name)) && next.Selects(n)
 			if id := peer.MakeEngineID(n.ID, name); !stays && (a.Shares(name) || slices.Contains(n.Engines, name)) {
 				all = append(all, threat{func(s api.Session) bool { return s.Engine == id }, true})
 			}
@@ -137,8 +140,28 @@ func engineThreats(after fsm.View, a *fsm.Application) (all []threat) {
 	return all
 }
 
-// accessThreats covers the networks, grants and lifetime of an application.
-func accessThreats(before, after fsm.View, application string, now time.Time) (all []threat) {
+// lifeThreats covers the pages that are older than a shortened lifetime. A license or a limit of seats can shorten it too.
+func (d Deps) lifeThreats(before, after fsm.View, application string, now time.Time) []threat {
+	if d.PageLife == nil {
+		return nil
+	}
+	old := d.PageLife(before, before.Application(application))
+	next := d.PageLife(after, after.Application(application))
+
+	// Only a change of these can shorten a lifetime. Without one, the nodes need not be asked for their sessions.
+	byDocument := func(v fsm.View) []string { return fsm.SessionMaxLifeByDocument.In(v.For(v.Application(application))) }
+	if old(nil) == next(nil) && slices.Equal(byDocument(before), byDocument(after)) {
+		return nil
+	}
+
+	return []threat{{func(s api.Session) bool {
+		life := next(s.Documents)
+		return life > 0 && life != old(s.Documents) && now.Sub(s.Created) > life
+	}, false}}
+}
+
+// accessThreats covers the networks and grants of an application.
+func accessThreats(before, after fsm.View, application string) (all []threat) {
 	a := before.Application(application)
 	old, next := before.For(a), after.For(after.Application(application))
 	if allowed := fsm.DoorAllowNetworks.In(next); len(allowed) > 0 && !slices.Equal(allowed, fsm.DoorAllowNetworks.In(old)) {
@@ -146,15 +169,6 @@ func accessThreats(before, after fsm.View, application string, now time.Time) (a
 			client, err := netip.ParseAddr(s.Client)
 			return err == nil && !slices.ContainsFunc(allowed, func(p netip.Prefix) bool { return p.Contains(client) })
 		}, true})
-	}
-	// Setting a lifetime also ends the longer one of sessions with a WebSocket. Some documents may have their own.
-	key := string(fsm.SessionMaxLife)
-	isSet := func(v fsm.View) bool {
-		own := v.Application(application)
-		return v.SettingRow(key) != nil || own != nil && own.HasSetting(key)
-	}
-	if life := fsm.SessionMaxLife.In(next); isSet(after) && (!isSet(before) || life < fsm.SessionMaxLife.In(old)) {
-		all = append(all, threat{func(s api.Session) bool { return now.Sub(s.Created) > life }, false})
 	}
 	for _, u := range after.Users() {
 		was := before.User(u.Name)

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/files"
@@ -37,6 +38,7 @@ type Deps struct {
 	TryEngines          func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult
 	ValidateRule        func(resource, condition string) error
 	HostProblems        func(fsm.View, *fsm.Application) []string
+	PageLife            func(fsm.View, *fsm.Application) func(documents []string) time.Duration // may be nil
 	Inventory           *inventory.Inventory
 	Engines             func() []*engine.Engine
 	Homes               Homes

@@ -70,6 +70,21 @@ func tiedWarning(v fsm.View, a *fsm.Application) *api.Warning {
 		"let all nodes forward: usher application set "+a.Name+" --node ''"))
 }
 
+// duplicateProblems points out the servers of an application that other applications have too. a may be nil.
+func duplicateProblems(v fsm.View, a *fsm.Application) (out []string) {
+	for _, e := range v.SharedEngines() {
+		if a == nil || e.Application.Name != a.Name {
+			continue
+		}
+		if twins := overview.SameServer(v, e.Name); len(twins) > 0 {
+			out = append(out, fmt.Sprintf("%s is also engine %s, so a user may get different servers in the applications, and each counts and "+
+				"drains it separately; if they share logins, give one application all of their hosts and prefixes",
+				a.EngineURL(e.Name), excerpt.List(twins, 3, ", ")))
+		}
+	}
+	return out
+}
+
 // checkSharedNames refuses a new shared engine if a node's configuration has its name for another server, which would lose its users.
 func checkSharedNames(c *rest.Call, s overview.State, after fsm.View) error {
 	before := s.View
@@ -104,7 +119,7 @@ func configuredURL(c *rest.Call, n *fsm.Node, name string) string {
 	return ""
 }
 
-// mergeRoutes lists a session once if it still has a connection open through an earlier route to its shared engine.
+// mergeRoutes lists a session once if it is open at several routes to its shared engine.
 func mergeRoutes(all []api.Session) []api.Session {
 	out, index := all[:0:0], map[[2]string]int{}
 	for _, s := range all {
@@ -112,7 +127,7 @@ func mergeRoutes(all []api.Session) []api.Session {
 		if at, listed := index[key]; listed && s.Shared {
 			out[at].WebSockets += s.WebSockets
 			out[at].InFlight += s.InFlight
-			out[at].Requests += s.Requests
+			out[at].Requests = max(out[at].Requests, s.Requests) // A route continues the count of the one before it.
 			continue
 		}
 		index[key] = len(out)

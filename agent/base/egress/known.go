@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -13,6 +15,13 @@ const lookupPatience = time.Second
 
 type resolver interface {
 	LookupHost(ctx context.Context, host string) ([]string, error)
+}
+
+// Unreachable reports whether a dial has failed without any response from the destination: for want of an address, a route or time.
+func Unreachable(err error) bool {
+	_, noAddress := errors.AsType[*net.DNSError](err)
+	noRoute := errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH)
+	return noAddress || noRoute || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // knownNames is a resolver that falls back on a name's last addresses. It is safe for concurrent use.

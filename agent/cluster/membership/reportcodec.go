@@ -76,12 +76,13 @@ func encodeReport(r report) []byte {
 
 // optionalParts encodes what follows the engines in a report. New parts may only be appended.
 func optionalParts(l peer.Load) [][]byte {
-	var usages, lists, traced []byte
+	var usages, lists, traced, certificates []byte
 	var noReload, fromCluster, builtin, failures uint64 // failures has two bits for each engine, and the others have one
 	for i, e := range l.Engines {
 		usages = appendUsage(usages, e.Usage)
 		lists = binary.AppendUvarint(lists, e.ListHash)
 		traced = binary.AppendUvarint(traced, uint64(e.Traced))
+		certificates = binary.AppendUvarint(certificates, uint64(e.CertificateEnds))
 		failures |= uint64(e.Usage.Failures) << (2 * i)
 		noReload |= bit(e.NoReload) << i
 		fromCluster |= bit(e.FromCluster) << i
@@ -100,7 +101,7 @@ func optionalParts(l peer.Load) [][]byte {
 	return [][]byte{
 		appendString(nil, l.Refuses), minute, alarms, usages, lists, edges,
 		uvarints(noReload), uvarints(bit(l.DoorDown)), uvarints(failures), uvarints(fromCluster), uvarints(builtin), traced,
-		uvarints(bit(l.DiskHangs)),
+		uvarints(bit(l.DiskHangs)), certificates,
 	}
 }
 
@@ -211,6 +212,11 @@ func decodeReport(b []byte) (report, error) {
 	if d.err == nil && len(d.b) > 0 {
 		r.Load.DiskHangs = d.byte("disk") != 0
 	}
+	if d.err == nil && len(d.b) > 0 {
+		for i := range r.Load.Engines {
+			r.Load.Engines[i].CertificateEnds = int64(d.uint("engine's certificate expiry", maxUnixTime))
+		}
+	}
 	if d.err != nil {
 		return report{}, d.err
 	}
@@ -271,6 +277,7 @@ func fit(r report) report {
 		e := &l.Engines[i]
 		e.Sessions = clamp(e.Sessions, 0, math.MaxInt32)
 		e.Traced = clamp(e.Traced, 0, math.MaxInt32)
+		e.CertificateEnds = min(max(e.CertificateEnds, 0), maxUnixTime)
 		e.InFlight = clamp(e.InFlight, 0, math.MaxInt32)
 		e.Permille = clamp(e.Permille, -1, 1000)
 		e.Documents, e.Usage = documents(e.Documents), fitUsage(e.Usage)

@@ -172,6 +172,18 @@ func (s *Store) Delete(name Name, engine string) {
 	}
 }
 
+// Expire marks the open traces of an engine as those of ended sessions, except the given ones.
+func (s *Store) Expire(engine string, except map[Name]bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, e := range s.entries {
+		if e.open && e.engine.Value() == engine && !except[name] {
+			e.open = false
+			s.write(name, e) // Each route does this itself, and knows better which sessions it still has.
+		}
+	}
+}
+
 // set is like write, and also reports the change.
 func (s *Store) set(name Name, e entry) {
 	old := s.entries[name]

@@ -155,6 +155,9 @@ type Binding struct {
 // Keyed reports whether the session was found or placed by PlaceKey.
 func (b Binding) Keyed() bool { return b.Key != session.ID{} }
 
+// IsOpen reports whether the session is already open on its engine.
+func (b Binding) IsOpen() bool { return b.Open == "" || b.Trace == session.TraceOpen }
+
 // Opening reports whether the session is yet to open on an engine that has none of the user's work, so that any other would do.
 func (b Binding) Opening() bool {
 	return b.Trace == "" && (b.Open == session.OpenNew || b.Open == session.OpenMove || b.Keyed())

@@ -121,8 +121,9 @@ type Claim struct {
 	Need      Need        // derived from the request; not transmitted
 	PlainGET  bool        // the request is a plain GET; not transmitted
 
-	CookieNode peer.ID // with recovery: the node that the cookie names, if the session has left it
-	AtHome     bool    // set by the owner if it is the document's home, which accepts sessions even while it drains
+	History    *History // set if the door adopts the session from another route; not transmitted
+	CookieNode peer.ID  // with recovery: the node that the cookie names, if the session has left it
+	AtHome     bool     // set by the owner if it is the document's home, which accepts sessions even while it drains
 }
 
 // Transient reports whether the session ends with the response. A session derived from a client key never does, because other requests

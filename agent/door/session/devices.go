@@ -66,13 +66,13 @@ func (e *LocalEngine) confirmDevice(r *Session) {
 	e.devices.add(r.deviceOf, userDevices{confirmed: 1})
 }
 
-// remove undoes the counts of a session that has ended.
-func (d *devices) remove(r *Session) {
-	change := userDevices{opened: -1}
+// asDevice returns the session's part in the counts of its user, multiplied by sign.
+func (r *Session) asDevice(sign int) userDevices {
+	part := userDevices{opened: sign}
 	if r.requests >= confirmingRequest {
-		change.confirmed = -1
+		part.confirmed = sign
 	}
-	d.add(r.deviceOf, change)
+	return part
 }
 
 // isShared counts a search for a user's link, and reports whether the account has too many devices on the engine to attract another.

@@ -23,6 +23,11 @@ type Limits struct {
 	Application                    string          // its name
 }
 
+// PageLife returns the lifetime of a session that has a WebSocket and the given documents, or 0 for no limit.
+func (l Limits) PageLife(documents []string) time.Duration {
+	return l.cached().of(documents).socketLife
+}
+
 // DocumentLimit overrides a session timeout for some documents.
 type DocumentLimit struct {
 	Fits  func(document string) bool // matches a document key; safe for concurrent use
@@ -105,6 +110,8 @@ func longer(a, b time.Duration) time.Duration {
 func (o *Owner) Expire(now time.Time) {
 	o.dropRerouted()
 	o.disconnect(o.table.sweep(now.UnixNano(), o.cfg.Limits))
+	o.expireRemoved()
+	o.countRerouted()
 }
 
 // End ends a local session and reports whether it existed. Its WebSockets and event streams are closed, other requests get
@@ -129,6 +136,20 @@ func (o *Owner) interrupt(open []cut) {
 type Remote interface {
 	// Silent reports whether connections to the engine are neither accepted nor refused.
 	Silent() bool
+	// Responds reports whether the engine's machine has accepted or refused the last connection.
+	Responds() bool
+}
+
+// Responds reports whether the engine's machine has accepted or refused the last connection.
+func (e *LocalEngine) Responds() bool {
+	remote, canTell := e.Engine.(Remote)
+	return !canTell || remote.Responds()
+}
+
+// IsSilent reports whether the engine's machine has been unreachable for so long that it counts as gone.
+func (e *LocalEngine) IsSilent() bool {
+	remote, canTell := e.Engine.(Remote)
+	return canTell && remote.Silent()
 }
 
 // DropDead drops the sessions of engines that have been dead for engine.fail_after, whose users are now sent elsewhere.
@@ -140,9 +161,8 @@ func (o *Owner) DropDead() {
 		if f := o.dead(e); f == nil || f.DeadFor < o.cfg.Limits(e.Name()).FailAfter {
 			continue
 		}
-		remote, canTell := e.Engine.(Remote)
-		machineIsGone := canTell && remote.Silent()
-		o.disconnect(o.table.drop(e, ending.EngineDead, !machineIsGone))
+		o.disconnect(o.table.drop(e, ending.EngineDead, !e.IsSilent()))
+		o.expireDropped(e)
 	}
 }
 

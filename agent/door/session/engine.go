@@ -57,6 +57,7 @@ type LocalEngine struct {
 
 	mu        sync.Mutex
 	sessions  int // rows in the table
+	elsewhere int // open sessions of a shared engine that have no row here; see Owner.countRerouted
 	devices   devices
 	fresh     []freshRow               // recently opened sessions, oldest first
 	reserved  map[ID]int64             // expiry of each reservation, in Unix nanoseconds
@@ -136,7 +137,10 @@ func (e *LocalEngine) opened(r *Session, now int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.sessions++
-	e.devices.add(r.deviceOf, userDevices{opened: 1})
+	if r.adopted {
+		e.elsewhere = max(e.elsewhere-1, 0)
+	}
+	e.devices.add(r.deviceOf, r.asDevice(1))
 	delete(e.reserved, r.ID)
 	e.pruneFresh(now)
 	e.fresh = append(e.fresh, freshRow{r.ID, r.door, r.decided, now})
@@ -146,7 +150,7 @@ func (e *LocalEngine) ended(r *Session) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.sessions--
-	e.devices.remove(r)
+	e.devices.add(r.deviceOf, r.asDevice(-1))
 	e.fresh = slices.DeleteFunc(e.fresh, func(f freshRow) bool { return f.id == r.ID })
 	for _, d := range r.documents {
 		h := e.documents[d]

@@ -87,6 +87,7 @@ type Failure struct {
 	Refusal        Refusal
 	DeadFor        time.Duration // with RefusedDead: how long the engine has been dead
 	CircuitOpenFor time.Duration // with RefusedBusy: how long the circuit breaker stays open; 0 if it is closed
+	Silent         bool          // with RefusedBusy: no connection to a shared engine opens, but it is not dead yet
 	Seat           *NoSeat       // with RefusedNoSeat: what to tell the user; may be nil
 	MovedTo        peer.EngineID // with RefusedMoved
 	Sent           bool          // an engine may have seen the request
@@ -145,12 +146,12 @@ func (f *Failure) ForOwner() *Failure {
 }
 
 // Outcome classifies a failure for the circuit breaker. It returns Unclear for failures that the client may have caused, and for
-// refused connections, which the health check handles.
+// refused connections and silence, which the health check handles.
 func (f *Failure) Outcome() circuit.Outcome {
 	var limit *upstream.TimeoutError
 	late := errors.As(f.Err, &limit)
 	switch {
-	case f.ClientGone, errors.Is(f.Err, upstream.ErrEnded):
+	case f.ClientGone, f.Silent, errors.Is(f.Err, upstream.ErrEnded):
 	case f.Refusal == RefusedLost:
 		return circuit.Lost
 		// Only waits for the connection and for the response headers count. A slow upload may be the client's fault.

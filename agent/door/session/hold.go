@@ -7,8 +7,8 @@ import (
 	"github.com/ushercluster/usher/agent/door/ending"
 )
 
-// flags holds the rare conditions of a session in one byte.
-type flags uint8
+// flags holds the rare conditions of a session.
+type flags uint16
 
 const (
 	flagOnTrial     flags = 1 << iota // the session may belong to a monitor or a link preview; see abandoned
@@ -19,6 +19,7 @@ const (
 	flagHosted                        // it is a guest whose user's session is on the same engine; see Owner.hosted
 	flagUnrated                       // it has only been redirected so far; see Lease.RateEngine
 	flagReturning                     // its user had a trace on this engine before it opened
+	flagInherited                     // it has come from another route with its History
 )
 
 // Status is what package recovery needs to know about a session.

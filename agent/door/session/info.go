@@ -114,7 +114,7 @@ func (o *Owner) infoOf(r *Session) Info {
 		ID: r.ID, Engine: r.Engine.ID, Created: o.wallTime(r.created), LastSeen: o.wallTime(r.seen),
 		Documents: slices.Sorted(slices.Values(r.documents)), User: r.user,
 		Requests: r.requests, InFlight: int(r.inFlight) - len(r.sockets), WebSockets: len(r.sockets), HadSocket: r.hadSocket,
-		Door: r.door, Choice: r.choice.export(), Hosted: r.flags&flagHosted != 0, Returning: r.flags&flagReturning != 0 && !r.adopted,
+		Door: r.door, Choice: r.choice.export(), Hosted: r.flags&flagHosted != 0, Returning: r.isReturning(),
 	}
 	for former := r.former; former != nil; former = former.former {
 		s.InFlight += int(former.inFlight) - len(former.sockets)
@@ -130,6 +130,11 @@ func (o *Owner) infoOf(r *Session) Info {
 		s.Client = r.addr.String()
 	}
 	return s
+}
+
+// isReturning reports whether the session's user had an earlier session on its engine. An adopted session always had a trace: its own.
+func (r *Session) isReturning() bool {
+	return r.flags&flagReturning != 0 && (!r.adopted || r.flags&flagInherited != 0)
 }
 
 // wallTime converts a monotonic time in Unix nanoseconds to wall time.
@@ -176,8 +181,24 @@ func (o *Owner) choose(e peer.EngineID, how OpenMode, document string) choice {
 		return choice{}
 	}
 	c := o.cfg.Alternatives(e, document)
+	c.Moved = how == OpenMove
+	c.Keyed = how == OpenKey
+	return choiceOf(c)
+}
+
+// choiceOf is the inverse of choice.export.
+func choiceOf(c Choice) choice {
+	how := OpenNew
+	switch {
+	case c.Adopted:
+		how = ""
+	case c.Moved:
+		how = OpenMove
+	case c.Keyed:
+		how = OpenKey
+	}
 	return choice{
 		opening: openingOf(how), held: c.Held, documented: c.ByDocument,
-		engines: uint16(min(c.Engines, math.MaxUint16)), holders: uint16(min(c.Holders, math.MaxUint16)),
+		engines: uint16(min(max(c.Engines, 0), math.MaxUint16)), holders: uint16(min(max(c.Holders, 0), math.MaxUint16)),
 	}
 }

@@ -201,6 +201,8 @@ func (c *Claim) arrival() int {
 		return intended
 	case c.Open == OpenMove:
 		return int(c.Moves)
+	case c.History != nil:
+		return int(c.History.Moves)
 	}
 	return 0
 }

@@ -97,6 +97,8 @@ type Owner struct {
 
 	incomplete atomic.Bool // see SetIncomplete
 
+	lastRoutes routes.Table // as of the last call of Expire, which alone uses it
+
 	cfg     Config
 	closing closingSessions
 	holds   sync.Map // maps each held *Session to a channel that is closed when the hold ends
@@ -300,8 +302,9 @@ func (o *Owner) Admit(ctx context.Context, e *LocalEngine, c Claim, checkOnly bo
 // The user's session has already been admitted, and the user's pages would break if such requests were refused or sent to another engine.
 func (o *Owner) hosted(e *LocalEngine, c Claim) bool {
 	return c.Open == OpenKey && slices.ContainsFunc(c.siblingIDs(), func(id ID) bool {
-		host, open := o.Lookup(id)
-		return open && host.Engine == e.ID && id.Guest() == c.Session
+		// The host of a shared engine's guest may have changed its route since its cookie was set.
+		isOpen := o.table.IsOn(id, e) || o.routes().Has(e.Name()) && o.HasOpenTrace(id, e.ID)
+		return isOpen && id.Guest() == c.Session
 	})
 }
 
@@ -379,12 +382,17 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 	if fresh.moves = c.Moves; c.Left.From != "" {
 		fresh.origin = &origin{c.Left, now, c.byOperator()}
 	}
+	if c.History != nil {
+		fresh.inherit(c.History, now)
+	}
 	r, to := o.table.open(fresh, &c, now)
 	switch {
 	case to != "":
 		return nil, movedOn(to)
 	case r == nil:
 		return nil, Refuse(RefusedOtherUser)
+	case c.History != nil:
+		o.table.noteHistory(r, &c)
 	}
 	return r, nil
 }
@@ -483,8 +491,8 @@ func (o *Owner) Offer(id ID, name string, known placement.Load, by Querier) plac
 		a.Load.Sessions, a.Load.Usage.Work = settled, e.Work.Read(now)
 		// Leave out the recent sessions, because the querying door adds its own. Fresh is in thousandths of a session.
 		a.Load.Usage.Fresh = max(0, a.Load.Usage.Fresh-1000*recent)
-		total := o.routes().AddOthers(o.cfg.Self, peer.EngineLoad{Name: name, Sessions: settled, Usage: a.Load.Usage})
-		a.Load.Sessions, a.Load.Usage = total.Sessions, total.Usage
+		a.Load.Usage = o.routes().AddOthers(o.cfg.Self, peer.EngineLoad{Name: name, Sessions: settled, Usage: a.Load.Usage}).Usage
+		a.Load.Sessions += e.countElsewhere()
 		a.OK = e.reserve(id, o.ownLimit(e), now)
 		if !a.OK {
 			a.Reason = placement.Full

@@ -24,8 +24,27 @@ func (o *Owner) ownLimit(e *LocalEngine) int {
 	if limit == 0 {
 		return 0
 	}
-	elsewhere := o.routes().AddOthers(o.cfg.Self, peer.EngineLoad{Name: e.Name()}).Sessions
-	return cmp.Or(limit-elsewhere, -1)
+	return cmp.Or(limit-e.countElsewhere(), -1)
+}
+
+// countElsewhere returns the number of open sessions that only reach the engine through other nodes, or whose node has stopped.
+func (e *LocalEngine) countElsewhere() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.elsewhere
+}
+
+// countRerouted updates LocalEngine.elsewhere. A session may be at several routes at once, but it has one trace.
+func (o *Owner) countRerouted() {
+	shared := o.routes()
+	traced := o.countTraced()
+	for name, e := range o.Engines() {
+		// A node that has just become a route has no traces yet.
+		total := max(traced[name], shared.MostSessions(name, o.cfg.Self))
+		e.mu.Lock()
+		e.elsewhere = max(total-e.sessions, 0)
+		e.mu.Unlock()
+	}
 }
 
 // countTraced returns peer.EngineLoad.Traced for each shared engine.
@@ -42,7 +61,7 @@ func (o *Owner) countTraced() map[string]int {
 // movedElsewhere returns the engine to which another node has moved the session that a cookie is about to bring here, or "". Only that
 // node has the record of the move, but all have the trace.
 func (o *Owner) movedElsewhere(c *Claim) peer.EngineID {
-	if c.Open != "" || !o.routes().Has(c.Engine) {
+	if c.Open != "" || c.History != nil || !o.routes().Has(c.Engine) {
 		return ""
 	}
 	trace, _ := o.traces.Find(affinity.OfSession(c.Session))
@@ -65,7 +84,37 @@ func (o *Owner) dropRerouted() {
 		}
 		trace, _ := o.traces.Find(affinity.OfSession(r.ID))
 		if trace.Copy && trace.Engine == r.Engine.Name() && trace.Used.UnixNano() >= r.seen {
+			r.Engine.mu.Lock()
+			r.Engine.elsewhere++ // first, so that no session slips past the limit meanwhile
+			r.Engine.mu.Unlock()
 			o.table.shard(r.ID).remove(r)
 		}
 	})
+}
+
+// expireDropped makes the sessions of a dead shared engine stop counting, including those whose node has stopped. Their traces still
+// lead their users back to it.
+func (o *Owner) expireDropped(e *LocalEngine) {
+	shared := o.routes()
+	// With recovery, the sessions continue from their saved states.
+	if !shared.Has(e.Name()) || shared.WorksElsewhere(e.Name(), o.cfg.Self) || e.Recovers() {
+		return
+	}
+
+	inUse := map[affinity.Name]bool{}
+	for _, r := range o.table.SessionsOn(e) {
+		inUse[affinity.OfSession(r.ID)] = true
+	}
+	o.traces.Expire(e.Name(), inUse)
+}
+
+// expireRemoved does the same for the shared engines that have been removed since the last call. Their names may be used again.
+func (o *Owner) expireRemoved() {
+	shared := o.routes()
+	for name := range o.lastRoutes {
+		if !shared.Has(name) && o.Engines()[name] == nil {
+			o.traces.Expire(name, nil)
+		}
+	}
+	o.lastRoutes = shared
 }

@@ -189,7 +189,8 @@ func (l Limits) refreshEvery() time.Duration {
 
 // trace records the first trace of a session.
 func (t *table) trace(r *Session, now int64) {
-	if t.putTrace(r, now, true, !r.adopted) {
+	existed := t.putTrace(r, now, true, !r.adopted)
+	if existed && r.flags&flagInherited == 0 {
 		r.flags |= flagReturning
 	}
 }

@@ -42,6 +42,9 @@ func (h *Handle) FailingFor() time.Duration { return h.current.Load().FailingFor
 // Silent implements session.Remote.
 func (h *Handle) Silent() bool { return h.current.Load().Silent() }
 
+// Responds implements session.Remote.
+func (h *Handle) Responds() bool { return h.current.Load().Responds() }
+
 // Starting implements session.Starter.
 func (h *Handle) Starting() bool { return h.current.Load().Status().Err == engine.NotProbed }
 

@@ -5,8 +5,8 @@
 //	door ──► n1 (owner) ──┐
 //	    └──► n2 ──────────┴──► server
 //
-// The best route is the engine's owner, which opens its new sessions and stands for it in lists. An open session keeps its route
-// until that fails. Every node derives the order from gossip, without a quorum. If two disagree, both still reach the same server.
+// The best route is the engine's owner, which opens its new sessions and stands for it in lists. An open session takes the route of its
+// user's door if it can. Every node derives the order from gossip, without a quorum. If two disagree, both still reach the same server.
 package routes
 
 import (
@@ -125,6 +125,22 @@ func (t Table) All(e peer.EngineID) []peer.EngineID {
 	return all
 }
 
+// Through returns a node's route to an engine if that is active and works, and otherwise "".
+func (t Table) Through(node peer.ID, name string) peer.EngineID {
+	all := t[name]
+	for i := range all {
+		if r := &all[i]; r.Node.ID == node && r.Active && r.Works() {
+			return r.Engine
+		}
+	}
+	return ""
+}
+
+// WorksElsewhere reports whether a live node other than the given one reaches an engine.
+func (t Table) WorksElsewhere(name string, node peer.ID) bool {
+	return slices.ContainsFunc(t[name], func(r Route) bool { return r.Node.ID != node && !r.Gone() && r.Works() })
+}
+
 // Detour returns the route that a session should take instead of e, or nil if it should stay with e. avoided reports whether the caller
 // cannot use a node. Detour does not allocate.
 func (t Table) Detour(e peer.EngineID, avoided func(peer.ID) bool) *Route {
@@ -167,12 +183,26 @@ func (t Table) AddOthers(node peer.ID, load peer.EngineLoad) peer.EngineLoad {
 		if r.Load.Sessions > load.Sessions {
 			load.Usage.SessionCost = r.Load.Usage.SessionCost
 		}
-		load.Sessions += r.Load.Sessions
+		load.Sessions = max(load.Sessions, r.Load.Sessions)
 		load.InFlight += r.Load.InFlight
 		load.Documents = slices.Compact(slices.Sorted(slices.Values(slices.Concat(load.Documents, r.Load.Documents))))
 	}
-	load.Sessions += t.Absent(load.Name)
+
+	// A sum would count a session again at each route that it has used. The traces count it once.
+	if all := t[load.Name]; len(all) > 0 {
+		load.Sessions = max(load.Sessions, all[0].Load.Traced)
+	}
 	return load
+}
+
+// MostSessions returns the most sessions of an engine that one live node reports, other than the given one.
+func (t Table) MostSessions(name string, node peer.ID) (most int) {
+	for _, r := range t[name] {
+		if r.Node.ID != node && !r.Gone() {
+			most = max(most, r.Load.Sessions)
+		}
+	}
+	return most
 }
 
 // Absent counts the open sessions of a shared engine that no node has, because their node has stopped since their last request.

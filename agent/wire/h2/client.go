@@ -54,6 +54,7 @@ type client struct {
 	backlog       backlog
 
 	lastFrameAt atomic.Int64 // when the last frame arrived, in Unix seconds
+	vanished    atomic.Bool  // it was disconnected because it did not respond to a ping
 	pinged      atomic.Int64 // when the last ping was sent; 0 if none
 	responded   atomic.Int64 // response writes not yet credited to budget
 
@@ -442,6 +443,7 @@ func (c *client) sweep(now time.Time) {
 	case reading: // The client is still reading. A ping would queue behind that data, so none is sent.
 		// Disconnect if the shutdown is complete, or if the client has not responded to a ping in time.
 	case done, pingSent > c.lastFrameAt.Load() && now.Unix()-pingSent > int64((pingTime+time.Duration(c.extraTime.Load()))/time.Second):
+		c.vanished.Store(!done)
 		c.s.spawn(c.cut)
 		return
 	case quiet > int64(pingAfter/time.Second) && pingSent <= c.lastFrameAt.Load():

@@ -162,6 +162,9 @@ func (x *Conn) Read(p []byte) (int, error) {
 		case x.readBy.Passed(x.c.s.cfg.Now):
 			return 0, os.ErrDeadlineExceeded
 		case x.gone && (!x.tunnel || len(in) == 0): // A WebSocket's last messages stay readable, as on a closed socket.
+			if x.tunnel && x.c.vanished.Load() {
+				return 0, os.ErrDeadlineExceeded
+			}
 			return 0, io.EOF
 		case len(p) == 0:
 			return 0, nil

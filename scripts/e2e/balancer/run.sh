@@ -51,7 +51,7 @@ set_up_haproxy() { for n in 1 2; do expect "HAProxy starts" guest "$n" systemctl
 
 # start_keepalived NODE is not left to the boot, because a machine gets its interface only after systemd has started.
 start_keepalived() {
-  expect "n$1 serves" soon responds "10.0.0.$1:8080/usher/status"
+  expect "n$1 serves" soon responds "10.0.0.$1:8080/usher/status?door"
   guest "$1" systemctl restart keepalived
   expect "n$1 can take the address" soon says 'Entering BACKUP STATE$' "$1" journalctl --unit keepalived \
     "_SYSTEMD_INVOCATION_ID=$(guest "$1" systemctl show --value --property InvocationID keepalived)"

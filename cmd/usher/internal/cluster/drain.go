@@ -299,6 +299,9 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 			"usher node activate "+output.NodeName(e.Node)+" --engine "+e.Name+" cancels it")
 	}
 	return c.Print(e, func(o *output.Printer) {
+		for _, twin := range e.SameServer {
+			o.Warnings([]string{"the same server still takes users as engine " + twin + "; before you stop it: usher node drain --engine " + twin})
+		}
 		if e.AbsentSessions > 0 {
 			o.Line("%s has reached its deadline with %s left, idle since their node stopped; their users return to it until you stop it",
 				what, output.Plural(e.AbsentSessions, "session"))

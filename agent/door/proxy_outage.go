@@ -1,0 +1,161 @@
+package door
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/egress"
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// While an engine restarts or is silent, requests wait until it returns or usher has decided that it is dead.
+
+const (
+	// enginePause is the pause between two attempts to reach an engine that may be restarting.
+	enginePause = 250 * time.Millisecond
+
+	// silenceDecided is more than the probes need to declare a silent engine dead, apart from session.hold.
+	silenceDecided = 30 * time.Second
+
+	// returnNoticed is the time in which probes and gossip notice that a restarted engine is healthy.
+	returnNoticed = time.Second
+)
+
+// awaitEngine repeats an attempt that failed with f while the session waits for its engine. It returns the last failure.
+func (x *exchange) awaitEngine(ctx context.Context, b balancer.Binding, f *session.Failure) *session.Failure {
+	failAfter := x.set.Place.FailAfter
+	mayReturn := func() bool {
+		if f == nil || b.Opening() || !x.replayable(f) {
+			return false
+		}
+		return f.Silent || f.Refusal == session.RefusedDead && f.DeadFor < failAfter
+	}
+	if !mayReturn() {
+		return f
+	}
+
+	x.waited = true
+	end, hasRoom := x.beginWait()
+	defer end()
+
+	// The request needs a limit of its own, because an engine that keeps crashing is never dead for long.
+	until := x.d.cfg.Now().Add(failAfter + enginePause)
+	if f.Silent {
+		until = until.Add(silenceDecided + x.set.hold())
+	}
+	for hasRoom && mayReturn() && x.d.cfg.Now().Before(until) && !x.d.sockets.isClosing() {
+		if !pause(ctx, enginePause) {
+			return &session.Failure{ClientGone: true, Err: context.Cause(ctx)}
+		}
+		f = x.awaitHome(ctx, b, x.try(ctx, b, nil))
+	}
+	return f
+}
+
+// outages holds since when new users have found all engines of an application down. The zero value is ready to use.
+type outages struct {
+	since sync.Map // a time.Time for each name of an application
+}
+
+// awaitAnyEngine lets a request that was refused with pr wait while its application's last engines may be restarting. It reports whether
+// one has returned.
+func (x *exchange) awaitAnyEngine(ctx context.Context, pr *page.Problem) bool {
+	if pr.Code != page.NoEngine.Code || x.waited || !x.body.replayable() {
+		return false
+	}
+	engines := x.d.enginesOf(x.set)
+	if !slices.ContainsFunc(engines, isDown) {
+		return false
+	}
+
+	x.waited = true
+	end, hasRoom := x.beginWait()
+	defer end()
+
+	since, _ := x.d.outages.since.LoadOrStore(x.set.Application.Name, x.d.cfg.Now())
+	until := since.(time.Time).Add(x.set.Place.FailAfter + returnNoticed)
+	for hasRoom && x.d.cfg.Now().Before(until) && !x.d.sockets.isClosing() && pause(ctx, enginePause) {
+		if slices.ContainsFunc(x.d.enginesOf(x.set), isOpen) {
+			return true
+		}
+	}
+	return false
+}
+
+// endOutages forgets the outages that are over.
+func (d *Door) endOutages() {
+	d.outages.since.Range(func(name, _ any) bool {
+		all := d.settings().all()
+		i := slices.IndexFunc(all, func(s *Settings) bool { return s.Application.Name == name })
+		if i < 0 || slices.ContainsFunc(d.enginesOf(all[i]), isOpen) {
+			d.outages.since.Delete(name)
+		}
+		return true
+	})
+}
+
+// enginesOf returns an application's engines as this door sees them.
+func (d *Door) enginesOf(set *Settings) []placement.Candidate {
+	dir := d.cfg.Directory()
+	if dir == nil {
+		return nil
+	}
+	all := d.balancer.Engines(dir, set.forBalancer(), "")
+	return slices.DeleteFunc(all, func(c placement.Candidate) bool { return !set.has(c.Engine) })
+}
+
+func isOpen(c placement.Candidate) bool {
+	open, _ := placement.Eligible(c, placement.Request{})
+	return open
+}
+
+// isDown reports whether only its health keeps new users from an engine. A restarted engine is unhealthy until its probes pass.
+func isDown(c placement.Candidate) bool {
+	_, why := placement.Eligible(c, placement.Request{})
+	return why == placement.Dead || why == placement.Unhealthy
+}
+
+// cutSilentEngines ends the requests that wait for an engine whose machine is gone, if they can be served elsewhere. Otherwise they keep
+// waiting, because the network may return (ADR 0107).
+func (d *Door) cutSilentEngines() {
+	for name, e := range d.owner.Engines() {
+		health, since := e.Health()
+		if health != peer.Dead || !e.IsSilent() {
+			continue
+		}
+
+		set := d.settings().OfEngine(name)
+		mayMove := d.cfg.Now().Sub(since) >= set.Place.FailAfter && slices.ContainsFunc(d.enginesOf(set), isOpen)
+		if mayMove || d.routes().WorksElsewhere(name, d.cfg.Self) {
+			e.Pool.CutSilent(upstream.Outage{})
+		}
+	}
+}
+
+// blameSilence corrects the failure of a request to a local engine if no connection has opened, or if cutSilentEngines has ended it.
+func (d *Door) blameSilence(e *session.LocalEngine, f *session.Failure, method []byte) *session.Failure {
+	wasCut := f.Refusal == session.RefusedUnreachable
+	notConnected := f.Refusal == session.RefusedBusy
+	health, since := e.Health()
+
+	switch {
+	case wasCut && !isSafe(method): // The engine may still act on it, so even an idempotent request could overtake later ones.
+		return &session.Failure{Final: page.ConnectionLost, Sent: true, Err: f.Err}
+	case (wasCut || notConnected) && health == peer.Dead:
+		return &session.Failure{Refusal: session.RefusedDead, DeadFor: d.cfg.Now().Sub(since), Sent: f.Sent, Err: f.Err}
+	case wasCut:
+		f.Refusal = session.RefusedLost
+	case notConnected && d.routes().Has(e.Name()) && !e.Busy():
+		_, isLate := errors.AsType[*upstream.TimeoutError](f.Err)
+		f.Silent = isLate || egress.Unreachable(f.Err)
+	}
+	return f
+}

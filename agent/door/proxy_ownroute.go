@@ -1,0 +1,111 @@
+package door
+
+import (
+	"context"
+
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// A door sends its users to a shared engine itself, so that they depend on no other node. Only the request that opens a session goes
+// through the engine's owner (ADR 0115).
+
+// ownRoute returns this node's route to e if e is shared and the route should carry this door's users, and otherwise "".
+func (d *Door) ownRoute(dir *peers.Directory, e peer.EngineID, set *Settings) peer.EngineID {
+	// With recovery, a session's node keeps its saved states, and would restore one over newer work after each change of the route.
+	if len(dir.SharedRoutes()) == 0 || dir.FeatureLevel < fsm.LevelOwnRoutes || set.Session.SaveEvery > 0 {
+		return ""
+	}
+	return dir.Routes.Through(d.cfg.Self, e.Name())
+}
+
+// firstRoute returns the route of the first attempt for b. It sets x.history if this node is about to adopt the session.
+func (x *exchange) firstRoute(ctx context.Context, b balancer.Binding) peer.EngineID {
+	dir := x.directory()
+	route := x.d.peers.Route(dir, b.Engine)
+	own := x.d.ownRoute(dir, b.Engine, x.set)
+	if own == "" {
+		return route
+	}
+	// NTLM authenticates a connection, so a change of the route would undo it.
+	if node := route.Node(); node != x.d.cfg.Self && x.req.conn.pin(x.d.peers.To(node)) != nil {
+		return route
+	}
+
+	if !b.IsOpen() {
+		// A WebSocket would stay with the owner for hours, and an upload could not be repeated once the owner has it. The owner has
+		// already reserved the session's place. A guest needs none.
+		if x.req.WebSocket || x.body.streamed() || b.Session.IsGuest() {
+			return own
+		}
+		return route
+	}
+
+	if x.d.owner.IsOn(b.Session, x.d.owner.Engines()[own.Name()]) {
+		return own
+	}
+	x.history = x.d.findHistory(ctx, dir, b)
+	// Without either sign, the session may have ended or moved, which only the node in its cookie would know.
+	isOpen := x.history != nil || x.d.owner.HasOpenTrace(b.Session, own)
+	if isOpen || route != b.Engine {
+		return own
+	}
+	return route
+}
+
+// historyPath is the control call that returns a session.History.
+const historyPath = peers.PathPrefix + "/history"
+
+type historyQuery struct {
+	Session string `json:"session"`
+	Engine  string `json:"engine"`
+	Left    string `json:"left,omitempty"`
+}
+
+// findHistory asks the other routes for an open session, and returns the first history that arrives, or nil.
+func (d *Door) findHistory(ctx context.Context, dir *peers.Directory, b balancer.Binding) *session.History {
+	query := historyQuery{Session: b.Session.String(), Engine: b.Engine.Name(), Left: b.Left.String()}
+	all := dir.Routes[query.Engine]
+	found := make(chan *session.History, len(all))
+	ask := func(node peer.ID) {
+		// Canceling the slower calls would close their connections.
+		ctx, cancel := context.WithTimeout(d.life.ctx, session.CallTimeout)
+		defer cancel()
+		var h *session.History
+		if err := d.peers.Call(ctx, node, historyPath, query, &h); err != nil {
+			h = nil
+		}
+		found <- h
+	}
+
+	asked := 0
+	for _, r := range all {
+		node := r.Node.ID
+		if node != d.cfg.Self && !d.peers.Avoids(dir, node) && d.spawn(func() { ask(node) }) {
+			asked++
+		}
+	}
+
+	for range asked {
+		select {
+		case h := <-found:
+			if h != nil {
+				return h
+			}
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	return nil
+}
+
+func (d *Door) serveHistory(q historyQuery) (*session.History, error) {
+	id, err := session.ParseID(q.Session)
+	if err != nil {
+		return nil, err
+	}
+	return d.owner.HistoryOf(id, q.Engine, session.ParseMove(q.Left)), nil
+}

@@ -137,16 +137,26 @@ func Warnings(folder fs.FS, files []string) (warnings []string) {
 	text, _ := readIn(folder, ".gitignore")
 	ignored, _ := glob.ParsePatterns(strings.Split(string(text), "\n")) // An invalid file selects nothing that follows its mistake.
 	private := slices.DeleteFunc(slices.Clone(files), func(f string) bool {
-		return !ignored.Selects(f) && !slices.Contains([]string{".env", ".Renviron", "secrets.toml"}, path.Base(f))
+		return !ignored.Selects(f) && !looksPrivate(f)
 	})
 	if n := len(private); n > 0 {
 		if n > 5 {
 			private = append(private[:5], fmt.Sprintf("and %d more", n-5))
 		}
 		warnings = append(warnings, "these files may be private or are in .gitignore, and will be on every node: "+
-			strings.Join(private, ", ")+"; to leave them out, list them in "+glob.IgnoreFile)
+			strings.Join(private, ", ")+"; a static app also serves those that are not hidden; "+
+			"to leave them out, list them in "+glob.IgnoreFile)
 	}
 	return warnings
+}
+
+// looksPrivate reports whether a file has a name that is usual for passwords or keys.
+func looksPrivate(file string) bool {
+	patterns := []string{
+		".env", ".renviron", "secrets.toml", "secrets.json", "secrets.y*ml", "credentials", "credentials.json", "credentials.y*ml",
+		"client_secret*.json", "service?account*.json", "id_rsa", "id_ed25519", "*.key", "*.pfx", "*.p12",
+	}
+	return slices.ContainsFunc(patterns, func(pattern string) bool { return glob.Matches(pattern, strings.ToLower(path.Base(file))) })
 }
 
 // packagesInManifest returns the R packages that a manifest.json of Posit Connect lists. For Python, it only refers to another file.

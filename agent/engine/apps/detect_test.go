@@ -101,6 +101,8 @@ func TestDeploymentNamesFilesThatHaveNoEffectOrMayBePrivate(t *testing.T) {
 	w.has(fmt.Sprint(Warnings(folderOf("pyproject.toml", "dependencies = []", "environment.yml", "", ".python-version", "",
 		".env", "", ".gitignore", "raw/", "raw/a.csv", "", "app.py", ""))),
 		"in pyproject.toml are not", "in environment.yml are not", ".python-version has no", "node: .env, raw/a.csv;", "!app.py")
+	w.has(fmt.Sprint(Warnings(folderOf("index.html", "", "data/Credentials.json", ""))),
+		"node: data/Credentials.json; a static app also serves")
 	for text, want := range map[string]string{"\ufeff{}": "not valid JSON", `{"a": 1,}`: "not valid JSON", "{}": "!manifest"} {
 		w.has(fmt.Sprint(Warnings(folderOf("manifest.json", text))), want)
 	}

@@ -24,8 +24,11 @@ type GrantSpec struct {
 type AccessChange struct {
 	Document string   `json:"document,omitempty"` // a pattern; * is the whole application
 	Path     string   `json:"path,omitempty"`     // a pattern
-	Admits   []string `json:"admits,omitempty"`   // entries as in GrantSpec.To
+	Admits   []string `json:"admits,omitempty"`   // entries as in GrantSpec.To; anyone comes with signed-in if accounts are affected too
 	Refuses  []string `json:"refuses,omitempty"`
+
+	Also       string `json:"also,omitempty"`        // the change affects only users who also match this entry
+	ReservedBy string `json:"reserved_by,omitempty"` // an unchanged grant for this pattern, which has kept out those in Admits until now
 }
 
 // Grant lets users open some documents or paths of an application.
@@ -37,6 +40,7 @@ type Grant struct {
 	By       string    `json:"by"`
 	At       time.Time `json:"at,omitzero"`
 	Warnings []string  `json:"warnings,omitempty"` // ways in which the grant has less effect than expected; omitted in lists
+	NoMatch  bool      `json:"no_match,omitempty"` // the pattern misses its requests, as a warning explains; omitted in lists
 
 	Changes   []AccessChange `json:"changes,omitempty"`    // what the request has changed; only in the response to a PUT
 	IfRemoved []AccessChange `json:"if_removed,omitempty"` // what removing the grant would change; only in the response to a GET of one

@@ -93,6 +93,11 @@ type TokenSpec struct {
 	NeverExpires bool     `json:"never_expires,omitempty"`
 }
 
+// LimitToApp adds an app's files and its document to the scope of the token.
+func (s *TokenSpec) LimitToApp(name string) {
+	s.Documents = append(s.Documents, AppsLibrary+"/"+name+"/*", "apps:"+name)
+}
+
 // TokenRotation is the body of POST /v1/tokens/{id}/rotate.
 type TokenRotation struct {
 	// Overlap is how long the old token stays valid, unless it expires earlier. If it is absent, the old token becomes invalid

@@ -26,6 +26,8 @@ type User struct {
 
 	// NamedIn lists what gives access to this name, as "grant NAME" or "sign_in.roles". These outlast the user. It is omitted in lists.
 	NamedIn []string `json:"named_in,omitempty"`
+	// Warnings is set only in the response to a PUT. It names the groups that the user has lost, and the tokens that keep a lost right.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Users lists the local users, sorted by name.

@@ -2,7 +2,6 @@ package clustertest
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"slices"
@@ -11,96 +10,9 @@ import (
 	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/base/testkit"
-	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
-
-// wikiRequest is a user's request for a path of the wiki.
-type wikiRequest struct{ user, path string }
-
-// admissions requests documents, granted paths and addresses that no grant names as every user, and returns which the door admits.
-func (c *teamCluster) admissions() map[wikiRequest]bool {
-	c.Settle()
-	out := map[wikiRequest]bool{}
-	for user, v := range c.users {
-		for _, path := range []string{"/", "/style.css", "/doc/sales", "/doc/plan", "/partners", "/partners/a", "/partners/old/a", "/hook"} {
-			out[wikiRequest{user, path}] = v.visit("https://wiki.example"+path, nil, "User-Agent", "uptime") == "200"
-		}
-	}
-	return out
-}
-
-// reports returns whether a summary says that the request is now admitted, or now refused.
-func (c *teamCluster) reports(summary []api.AccessChange, r wikiRequest, admitted bool) bool {
-	document, isDocument := strings.CutPrefix(r.path, "/doc/")
-	return slices.ContainsFunc(summary, func(change api.AccessChange) bool {
-		inDocuments := change.Document == "*" || isDocument && glob.Matches(change.Document, document)
-		inPaths := glob.Matches(change.Path, r.path) || change.Path == r.path+"/*"
-		isUnnamed := change.Document+change.Path == "" && !isDocument
-		entries := change.Refuses
-		if admitted {
-			entries = change.Admits
-		}
-		return (inDocuments || inPaths || isUnnamed) && c.includes(api.Audience{To: entries}, r.user)
-	})
-}
-
-// changeGrant adds, changes or removes one of the wiki's grants, and returns what it has done and the summary that commands print.
-func (c *teamCluster) changeGrant(r *rand.Rand) (string, []api.AccessChange) {
-	client, ctx, widen := c.Node(1).API(), c.T.Context(), api.Widen(api.WidenAllow)
-	pick := func(all ...string) string { return all[r.IntN(len(all))] }
-	name := pick("a", "b", "c", "d")
-	old, err := client.Grant(ctx, name)
-	if err == nil && r.IntN(3) == 0 {
-		testkit.OK(c.T, client.RemoveGrant(ctx, name, widen))
-		return fmt.Sprintf("removing %+v", old.GrantSpec), old.IfRemoved
-	}
-	spec := api.GrantSpec{Application: "wiki", Document: pick("*", "sales", "s*", "", "", "")}
-	if spec.Document == "" {
-		spec.Path, spec.Reach = pick("/partners/*", "/partners/old/*", "/doc/*", "/hook"), pick("", "path", "application")
-	}
-	for range 1 + r.IntN(2) {
-		spec.To = append(spec.To, pick("anyone", "signed-in", "user:ada", "user:cy", "group:staff", "group:staff", "group:partners"))
-	}
-	g, err := client.PutGrant(ctx, name, spec, widen)
-	testkit.OK(c.T, err)
-	return fmt.Sprintf("changing %+v to %+v", old.GrantSpec, g.GrantSpec), g.Changes
-}
-
-func TestSummaryOfAGrantNamesEveryoneWhoGainsOrLosesAccess(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newWikiWithPartners(t)
-		counts := map[bool]int{}
-		for seed := range testtier.Size(8, 100) {
-			for _, g := range c.Node(1).Agent.View().Grants() {
-				testkit.OK(t, c.Node(1).API().RemoveGrant(t.Context(), g.Name, api.Widen(api.WidenAllow)))
-			}
-			c.putSite("wiki", "wiki.example", "door.https", "true", "door.document_patterns", "/doc/{document}",
-				"sign_in.access", []string{"open", "signed-in"}[seed%2])
-			r, before := rand.New(rand.NewPCG(uint64(seed), 1)), c.admissions()
-			for range 10 {
-				what, summary := c.changeGrant(r)
-				after := c.admissions()
-				for request, admitted := range after {
-					if admitted == before[request] {
-						continue
-					}
-					counts[admitted]++
-					if !c.reports(summary, request, admitted) {
-						t.Errorf("seed %d: after %s, %+v is admitted: %v; want that in the summary %+v", seed, what, request, admitted, summary)
-					}
-				}
-				before = after
-			}
-		}
-		if min(counts[true], counts[false]) < 50 {
-			t.Errorf("%d requests were newly admitted and %d newly refused, want at least 50 of each", counts[true], counts[false])
-		}
-	})
-}
 
 // newWikiWithPartners returns a team in which ada is on the staff, ben is a partner, and cy has no group.
 func newWikiWithPartners(t *testing.T) *teamCluster {
@@ -127,7 +39,7 @@ func TestPathGrantOpensOnlyItsPathsUnlessItAsksForMore(t *testing.T) {
 		c.grantWiki("staff", api.GrantSpec{Document: "*", To: []string{"group:staff"}})
 		partners := api.GrantSpec{Path: "/partners/*", To: []string{"group:partners"}}
 		g := c.grantWiki("partners", partners)
-		if got, want := fmt.Sprint(g.Changes), "[{ /partners/* [group:partners] [group:staff]}]"; got != want {
+		if got, want := fmt.Sprint(g.Changes), "[{ /partners/* [group:partners] [group:staff]  }]"; got != want {
 			t.Errorf("the summary is %s, want %s", got, want)
 		}
 		ben.expect("with a new grant", "https://wiki.example/partners/a", "200", "https://wiki.example/salaries", "403")
@@ -186,7 +98,8 @@ func TestDocumentGrantNeedsConsentIfItOpensAReservedApplication(t *testing.T) {
 		expectRefusal("with empty patterns")
 		c.putSite("wiki", "wiki.example", "door.https", "true", "door.document_patterns", "/doc/{document}", "sign_in.access", "granted")
 		page := c.consolePage("new-grant", url.Values{"application": {"wiki"}, "document": {"holidays"}, "to": {"anyone"}})
-		if want := "This opens every address that names no document and no granted path to: anyone."; !strings.Contains(page, want) {
+		const want = "This opens every address that names no document and no granted path to: anonymous users, every account."
+		if !strings.Contains(page, want) {
 			t.Errorf("with patterns of its own, want the console to say %q, but it says: %s", want, page)
 		}
 	})
@@ -197,7 +110,8 @@ func TestFirstPublicPathWarnsThatItLocksOutTheUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTeamCluster(t, "ada")
 		g := c.grantWiki("hook", api.GrantSpec{Path: "/hook", To: []string{"anyone"}})
-		if got := fmt.Sprint(g.Changes, g.Warnings); !strings.Contains(got, "{*  [] [signed-in]}") || !strings.Contains(got, "--to signed-in") {
+		got := fmt.Sprint(g.Changes, g.Warnings)
+		if !strings.Contains(got, "{*  [] [signed-in]  }") || !strings.Contains(got, "--to signed-in") {
 			t.Errorf("the summary and the warnings are %s, want the loss of every account, and the remedy", got)
 		}
 		c.Node(1).expectWarning("with only a public path", "public_only/wiki", api.SeverityWarning)

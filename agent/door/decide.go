@@ -1,6 +1,7 @@
 package door
 
 import (
+	"net/http"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -32,6 +33,31 @@ func (s *Settings) Decide(target, document, user string, in func(group string) b
 	r.grants = s.Grants.Holder(user, in)
 	answer := r.authorize()
 	return Decision{Answer: answer, Access: r.access, Refused: r.refused}
+}
+
+// Reading is how a door interprets an address.
+type Reading struct {
+	Application string        // "" is the default one
+	Target      string        // the encoded path and query as engines see them
+	Access      grant.Request // what grants are checked against
+}
+
+// Read interprets a hypothetical GET in the same way as a real one. s holds the settings of all applications. For document, see Decide.
+// It returns false if the door responds itself, or finds the address ambiguous.
+func (s *Settings) Read(host, target, document string) (Reading, bool) {
+	r := s.requestFor(target)
+	r.Method = []byte(http.MethodGet)
+	r.client.host = []byte(host)
+	r.chooseApplication()
+	if new(Door).targetOf(r) != toEngine {
+		return Reading{}, false
+	}
+
+	if !r.addDocument([]byte(document)) || !r.readAccess() {
+		return Reading{}, false
+	}
+	target = strings.TrimSuffix(string(r.Path)+"?"+string(r.Query), "?")
+	return Reading{Application: r.set.Application.Name, Target: target, Access: r.access}, true
 }
 
 // asRead returns a hypothetical request with the document and the user that the door would find in it.

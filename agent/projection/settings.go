@@ -72,12 +72,19 @@ func (p *Projection) applicationSettings(v fsm.View, a *fsm.Application) (*door.
 		set.User = p.forwardAuthSettings(v)
 	}
 	set.Assertion, set.Grants = p.assertionSettings(v, a.Name), p.grantsOf(v, a)
-	set.Application = door.ApplicationSettings{
-		Name: a.Name, Hosts: a.Hosts, StripPrefix: fsm.DoorStripPrefix.In(v), Maintenance: a.Maintenance,
-		Request: append(compressionOff(v, a), headerChanges(a.Request)...), Answer: headerChanges(a.Answer),
-		DocumentHosts: documentHosts(a), RedirectRoot: fsm.DoorRedirectRoot.In(v),
-	}
+	set.Application = applicationAddresses(v, a)
+	set.Application.Maintenance = a.Maintenance
+	set.Application.Request = append(compressionOff(v, a), headerChanges(a.Request)...)
+	set.Application.Answer = headerChanges(a.Answer)
 	return set, nil
+}
+
+// applicationAddresses returns the settings that decide which requests are for an application, and with which path. v must be its view.
+func applicationAddresses(v fsm.View, a *fsm.Application) door.ApplicationSettings {
+	return door.ApplicationSettings{
+		Name: a.Name, Hosts: a.Hosts, StripPrefix: fsm.DoorStripPrefix.In(v), DocumentHosts: documentHosts(a),
+		RedirectRoot: fsm.DoorRedirectRoot.In(v),
+	}
 }
 
 // compressionOff returns the header that turns off the compression of apps, if an operator has set door.compress to false. The default

@@ -122,6 +122,7 @@ func (p *Projection) gateSettings(v fsm.View, own *signin.Settings) *signin.Sett
 		own = p.newSignIn(v, nil)
 	}
 	own.Consoles = p.consoles(v)
+	own.Start = StartPage(v)
 	return own
 }
 

@@ -2,6 +2,7 @@ package projection
 
 import (
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -41,6 +42,29 @@ func (p *Projection) consoles(v fsm.View) []string {
 		list = append(list, origin)
 	}
 	return list
+}
+
+// StartPage returns the address to offer a user who has signed in without asking for a page. That is the address of the apps, whose
+// portal lists what the user may open, or else that of the first application with the cluster's sign-in. It is "" if there is none.
+func StartPage(v fsm.View) (address string) {
+	signIn, err := url.Parse(fsm.SignInURL.In(v))
+	all := v.Applications()
+	hasEdge := slices.ContainsFunc(all, v.Published)
+
+	for _, a := range all {
+		// Users who come through an edge must not learn of the other applications.
+		isHidden := hasEdge && !v.Published(a)
+		at := slices.IndexFunc(a.Hosts, func(host string) bool { return host[0] != '*' })
+		if err != nil || isHidden || at < 0 || !signsIn(v.For(a)) || hasOwnSignIn(a) {
+			continue
+		}
+
+		if address == "" || v.For(a).ApplicationKind() == fsm.ServesApps {
+			host, path, _ := strings.Cut(a.Hosts[at], "/")
+			address = signIn.Scheme + "://" + strings.TrimSuffix(host+":"+signIn.Port(), ":") + "/" + path
+		}
+	}
+	return address
 }
 
 // checkFramesSetting checks the list of sites that may frame an application.

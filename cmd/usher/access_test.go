@@ -79,7 +79,7 @@ func TestLoginRejectsBadAddressesAndDisabledSignIn(t *testing.T) {
 	for address, want := range map[string]string{
 		"http://bi1.example:14748": "not a valid sign-in address",
 		"unix:/run/usher.sock":     "not a valid sign-in address", "https://bi1.example/x": "not a valid sign-in address",
-		"": "not a valid sign-in address", fake.URL: "sign-in with a company account is not enabled",
+		"": "not a valid sign-in address", fake.URL: "usher user set USER --role ROLE",
 	} {
 		if code, _, messages := f.Do("login", address); code == 0 || !strings.Contains(messages, want) {
 			t.Errorf("login %q: exit %d, %s; want a failure with %q", address, code, messages, want)

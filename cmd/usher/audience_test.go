@@ -87,6 +87,7 @@ func TestCommandsSayWhatTheirChangeMeansForAccess(t *testing.T) {
 		"user remove eve --yes":                 "a new user named eve would get access through grant hr",
 		"user set eve --group a,b":              "for several, repeat --group",
 		"user remove ada --yes":                 "usher token revoke t1",
+		"user set eve --role none":              "usher token revoke t2",
 		"application remove wiki --yes":         "users still sign in at https://wiki.example",
 		"application set wiki --host b.example": "users still sign in at https://wiki.example",
 		"console --host a.internal":             "usher provider use own --url https://a.internal",
@@ -95,8 +96,9 @@ func TestCommandsSayWhatTheirChangeMeansForAccess(t *testing.T) {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.fillTeam()
 		server.on("GET /v1/apps/sales", api.App{Name: "sales", Document: "apps:sales", OpenTo: &api.Audience{}, Deployments: []api.Deployment{{}}})
+		eve := api.User{Row: api.Row{Etag: "1"}, Name: "eve", NamedIn: []string{"grant hr"}, Warnings: []string{"usher token revoke t2"}}
 		for _, method := range []string{"GET", "PUT", "DELETE"} {
-			server.on(method+" /v1/users/eve", api.User{Row: api.Row{Etag: "1"}, Name: "eve", NamedIn: []string{"grant hr"}})
+			server.on(method+" /v1/users/eve", eve)
 		}
 		server.on("PUT /v1/rules/r", api.Rule{Name: "r", Resource: "F*"})
 		server.on("PUT /v1/catalogue/x", api.CatalogueEntry{Document: "x"})
@@ -121,5 +123,43 @@ func TestRefusedCommandRemovesItsNewRoot(t *testing.T) {
 			args[2] = dir
 		}
 		expectParts(t, line, runCommand(t, f, server, args...), []string{"host is taken", "DELETE /v1/certificates/root:a.internal"}, nil)
+	}
+}
+
+func TestGrantThatMatchesNoRequestIsRefusedOrNotReportedAsWorking(t *testing.T) {
+	for path, want := range map[string][]string{
+		"/index.php?title=Salaries": {"exit 2", "grant the document Salaries"},
+		"/#/payroll/*":              {"exit 2", "browsers do not send the fragment"},
+		"/tools/vault/*":            {"exit 0", "use the path /vault/*"},
+	} {
+		f, server := newFixture(t), newFakeAPI(t)
+		server.fillTeam()
+		server.on("PUT /v1/grants/g", api.Grant{
+			Name: "g", GrantSpec: api.GrantSpec{Application: "wiki", Path: path}, NoMatch: true, Warnings: []string{"use the path /vault/*"},
+		})
+		got := runCommand(t, f, server, "grant", "add", "g", "--application", "wiki", "--path", path, "--to", "group:hr", "--yes")
+		expectParts(t, path, got, want, []string{"who can open"})
+	}
+}
+
+func TestProviderUseAsksAtATerminalBeforeItSwitchesProviders(t *testing.T) {
+	const uses = "POST /v1/providers/corp/use"
+	for _, c := range []struct {
+		current, typed string
+		want, wantNot  []string
+	}{
+		{"own", "n\n", []string{"exit 1", "Sign everyone out"}, []string{uses}},
+		{"own", "y\n", []string{"exit 0", "Sign everyone out", "open https://apps.example/"}, []string{"apply it anyway"}},
+		{"own", "", []string{"exit 0"}, []string{"[y/N]"}},
+		{"corp", "y\n", []string{"exit 0"}, []string{"Sign everyone out"}},
+	} {
+		f, server := newFixture(t), newFakeAPI(t)
+		widens := refused(409, api.CodeWidensAccess, "this change widens access", "")
+		widens.body.(*api.Problem).Widens = &[]api.Widening{{Text: "sign_in.provider changes", Named: true}}
+		server.on("GET /v1/settings/sign_in.provider", api.Setting{Value: c.current})
+		server.on(uses, widens, api.ProviderInUse{Name: "corp", StartPage: "https://apps.example/"})
+		f.Terminal.In = c.typed != ""
+		f.Stdin = strings.NewReader(c.typed)
+		expectParts(t, c.current+" "+c.typed, runCommand(t, f, server, "provider", "use", "corp"), c.want, c.wantNot)
 	}
 }

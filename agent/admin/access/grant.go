@@ -56,7 +56,7 @@ func showGrant(c *rest.Call, v fsm.View) (api.Grant, error) {
 	remove := &fsm.RemoveGrant{Name: out.Name}
 	without, err := v.Preview(remove)
 	if err == nil {
-		out.IfRemoved = grant.ChangesIn(v, without, out.Application)
+		out.IfRemoved = Changes(v, without, out.Application)
 		out.Ends = c.Endings(remove)
 	}
 	return out, err
@@ -70,7 +70,9 @@ func grantIn(v fsm.View, name string) (api.Grant, error) {
 		return api.Grant{}, p
 	}
 	out := grantOf(row)
-	out.Warnings = grantWarnings(v, row)
+	s := siteOf(v, row.Application, v)
+	out.Warnings = grantWarnings(v, s, row)
+	out.NoMatch = s != nil && s.mismatch(row) != ""
 	return out, nil
 }
 
@@ -91,12 +93,20 @@ func putGrant(c *rest.Call, in api.GrantSpec) (api.Grant, error) {
 	if row.Reach == "" && row.Path != "" {
 		row.Reach = defaultReach(before, name)
 	}
-	if _, err := c.Propose(&fsm.PutGrant{Grant: row, If: c.Condition.Match}); err != nil {
+	put := &fsm.PutGrant{Grant: row, If: c.Condition.Match}
+
+	// If the preview fails, the state machine rejects the command too, or returns the result of a repeated request.
+	var openings []api.Widening
+	if after, err := before.Preview(put); err == nil {
+		openings = grant.Openings(Changes(before, after, after.Grant(name).Application))
+	}
+	if _, err := c.ProposeWidening(put, openings); err != nil {
 		return api.Grant{}, err
 	}
+
 	out, err := grantIn(c.View, name)
 	if err == nil {
-		out.Changes = grant.ChangesIn(before, c.View, out.Application)
+		out.Changes = Changes(before, c.View, out.Application)
 	}
 	return out, err
 }

@@ -7,11 +7,14 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -64,6 +67,9 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	if err := checkSignIn(after, out.Name, h.TLSPort != 0); err != nil {
 		return out, err
 	}
+	if err := checkSignInHost(v, after, h.TLSPort != 0, c.Now()); err != nil {
+		return out, err
+	}
 	test, err := h.tryProvider(c, after, providerOf(after, after.Provider(out.Name)), api.ProviderTestUser{})
 	if err != nil || !test.OK {
 		return out, cmp.Or(err, refuseUse("provider "+out.Name+" fails its test: "+test.Problem, "check usher provider show "+out.Name))
@@ -71,6 +77,7 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	if hasOwnPage(after.Provider(out.Name).Kind) {
 		out.Callback = test.Callback
 	}
+	out.StartPage = projection.StartPage(after)
 	out.Warnings = slices.Concat(test.HostProblems, LocalUserWarnings(v, after), signInWarnings(after))
 	if len(cmd.Pairs) > 0 {
 		c.RestartTimeout()
@@ -109,6 +116,41 @@ func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 		}
 	}
 	return nil
+}
+
+// checkSignInHost returns an error if the second state needs a certificate for a sign-in host that the first one knows nothing of. Such a
+// host is usually mistyped, and would stop every new sign-in.
+func checkSignInHost(before, after fsm.View, doorTLS bool, now time.Time) error {
+	u, err := url.Parse(fsm.SignInURL.In(after))
+	if err != nil {
+		return err
+	}
+	host := strings.ToLower(u.Hostname())
+	if !slices.Contains(after.HTTPSHosts(), host) {
+		return nil
+	}
+
+	known := before.HTTPSHosts()
+	for _, a := range before.Applications() {
+		known = append(known, a.HostNames()...)
+	}
+	if certs.Matches(known, host) || before.HasCertificate(host, fsm.StampOf(now)) || doorcerts.RootFor(before, host) != nil {
+		return nil
+	}
+
+	// The cluster does not know the hosts of a proxy, of a door's own certificate or of the default application. They are accepted, unless
+	// the cluster would create a root for them.
+	mayBeServed := doorTLS || len(fsm.DoorTrustedNetworks.In(before)) > 0 || before.HTTPS(nil)
+	getsRoot := doorcerts.PrivateDomain(host) != "" && fsm.ACMEDirectory.In(before) == ""
+	if mayBeServed && !getsRoot {
+		return nil
+	}
+
+	next := "if the name is right, first give it to the console with usher console --host " + host + ", or add a certificate for it"
+	if len(known) > 0 {
+		next = "check its spelling against " + excerpt.List(slices.Compact(slices.Sorted(slices.Values(known))), 10, ", ") + "; " + next
+	}
+	return refuseUse("neither the console, an application nor a certificate has the host "+host, next)
 }
 
 // LocalUserWarnings says what the provider of the second state means for the local users, unless it is their own.

@@ -63,10 +63,20 @@ func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
 			return api.User{}, err
 		}
 	}
+
+	before := c.Backend().View()
 	if _, err := c.Propose(&fsm.PutUser{User: row, If: c.Condition.Match, Role: fsm.Role(in.Role)}); err != nil {
 		return api.User{}, err
 	}
-	return userIn(c.View, row.Name)
+
+	out, err := userIn(c.View, row.Name)
+	if before.User(row.Name) != nil {
+		out.Warnings = userLosses(before, c.View, row.Name, c.Now())
+	} else if provider := fsm.SignInProvider.In(c.View); provider != "" && !grant.UsesPasswordForm(c.View) {
+		out.Warnings = []string{fmt.Sprintf("user %s cannot sign in while provider %s is in use, because that has its own sign-in page",
+			row.Name, provider)}
+	}
+	return out, err
 }
 
 func removeUser(c *rest.Call, _ api.Nothing) (api.Nothing, error) {

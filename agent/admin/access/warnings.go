@@ -6,20 +6,20 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
 
-// grantWarnings describes the ways in which a grant has another effect than an operator might expect.
-func grantWarnings(v fsm.View, g *fsm.Grant) []string {
+// grantWarnings describes the ways in which a grant has another effect than an operator might expect. s may be nil.
+func grantWarnings(v fsm.View, s *site, g *fsm.Grant) []string {
 	var out []string
 	a := v.Application(g.Application)
-	if why := withoutEffect(v, g, grant.DefaultUnused(v)); why != "" {
+	if why := withoutEffect(v, s, g, grant.DefaultUnused(v)); why != "" {
 		out = append(out, why)
 	}
 	if i := slices.IndexFunc(g.To, grant.LooksLikeList); i >= 0 {
@@ -46,28 +46,72 @@ func grantWarnings(v fsm.View, g *fsm.Grant) []string {
 			out = append(out, o.Text+"; "+o.Next)
 		}
 	}
-	return append(out, Unmatched(v, g, v)...)
+	if s != nil {
+		out = append(out, s.advice(g)...)
+	}
+	return out
 }
 
-// Unmatched points out the names in a grant that match nothing in the state v. The apps are read from withFiles, because a draft of a
-// state lacks them.
-func Unmatched(v fsm.View, g *fsm.Grant, withFiles fsm.View) []string {
-	v = v.For(v.Application(g.Application))
-	return append(unmatchedPattern(v, g, withFiles), unmatchedNames(v, g)...)
+// advice points out the names in a grant that match nothing, and the other grants that limit its effect.
+func (s *site) advice(g *fsm.Grant) []string {
+	if s.mismatch(g) != "" { // Advice about its pattern would distract from that.
+		return unmatchedNames(s.v, g)
+	}
+	return slices.Concat(s.unmatchedPattern(g), unmatchedNames(s.v, g), s.otherGrantWarnings(g))
 }
 
-// unmatchedPattern points out an app that does not exist, and a folder whose pages the grant misses. v must be the application's view.
-func unmatchedPattern(v fsm.View, g *fsm.Grant, withFiles fsm.View) []string {
+// GrantWarnings describes the grants of an application that a change of the first state, which must be a stored one, has made useless,
+// and those that it has written with another effect than an operator might expect.
+func GrantWarnings(before, after fsm.View, application string) (out []string) {
+	old, next := siteOf(before, application, before), siteOf(after, application, before)
+	if next == nil {
+		return nil
+	}
+
+	for _, g := range next.grants {
+		was := before.Grant(g.Name)
+		isWritten := was == nil || was.Modified != g.Modified
+		if why := next.mismatch(g); why != "" && (isWritten || old == nil || old.mismatch(g) == "") {
+			out = append(out, why)
+		}
+		if !isWritten {
+			continue
+		}
+		for _, why := range next.advice(g) {
+			out = append(out, "grant "+g.Name+": "+strings.TrimPrefix(why, "grant "+g.Name+" "))
+		}
+	}
+	return out
+}
+
+// UselessGrants returns the distinct reasons for which grants of an application have no effect.
+func UselessGrants(v fsm.View, application string) (reasons []string) {
+	grants := grantsOf(v, application)
+	if len(grants) == 0 {
+		return nil
+	}
+
+	s, defaultUnused := siteOf(v, application, v), grant.DefaultUnused(v)
+	for _, g := range grants {
+		if why := withoutEffect(v, s, g, defaultUnused); why != "" && !slices.Contains(reasons, why) {
+			reasons = append(reasons, why)
+		}
+	}
+	return reasons
+}
+
+// unmatchedPattern points out an app that does not exist, and a folder whose pages the grant misses.
+func (s *site) unmatchedPattern(g *fsm.Grant) []string {
 	isPattern, isFile := strings.ContainsAny(g.Path, "*?"), path.Ext(g.Path) != ""
 	isPublic := slices.Contains(g.To, fsm.ToAnyone) // A webhook or a probe usually is a single address.
 	if g.Path != "" && !isPattern && !isFile && !isPublic {
 		return []string{fmt.Sprintf("%s matches only this one address, and not the pages below it; for a folder, use the path %s/*",
 			g.Path, strings.TrimSuffix(g.Path, "/"))}
 	}
-	if g.Document == "" || g.Document == "*" || v.ApplicationKind() != fsm.ServesApps {
+	if g.Document == "" || g.Document == "*" || s.v.ApplicationKind() != fsm.ServesApps {
 		return nil
 	}
-	names, apps := projection.GrantNames(v), files.AppNames(withFiles)
+	names, apps := s.Names, s.apps()
 	pattern := strings.Trim(grant.Key(names, g.Document), "/")
 	if slices.ContainsFunc(apps, func(app string) bool { return glob.Matches(pattern, grant.Key(names, app)) }) {
 		return nil
@@ -78,9 +122,7 @@ func unmatchedPattern(v fsm.View, g *fsm.Grant, withFiles fsm.View) []string {
 // unmatchedNames points out users and groups that do not exist. usher knows that only if all users are local. v must be the
 // application's view.
 func unmatchedNames(v fsm.View, g *fsm.Grant) (out []string) {
-	provider := v.Provider(fsm.SignInProvider.In(v))
-	onlyLocal := provider != nil && provider.Kind == fsm.ProviderLocal && fsm.UserSource.In(v) == fsm.SourceSignIn && !fsm.SignInJWT.In(v)
-	if !onlyLocal {
+	if !onlyLocalUsers(v) || fsm.UserSource.In(v) != fsm.SourceSignIn || fsm.SignInJWT.In(v) {
 		return nil
 	}
 	names := projection.GrantNames(v)
@@ -103,6 +145,12 @@ func unmatchedNames(v fsm.View, g *fsm.Grant) (out []string) {
 		}
 	}
 	return out
+}
+
+// onlyLocalUsers reports whether the provider in use is the one for local users.
+func onlyLocalUsers(v fsm.View) bool {
+	provider := v.Provider(fsm.SignInProvider.In(v))
+	return provider != nil && provider.Kind == fsm.ProviderLocal
 }
 
 // otherSpelling returns a question that names the one of known that differs from name only in case, or "".
@@ -152,21 +200,13 @@ func Warnings(s overview.State) []api.Warning {
 		}
 		out = append(out, overview.NewWarning(code, object(name), l.Text, next))
 	}
-	warned := map[string]bool{}
-	defaultUnused := grant.DefaultUnused(s.View)
-	for _, g := range s.View.Grants() {
-		if warned[g.Application] {
-			continue
-		}
-		if why := withoutEffect(s.View, g, defaultUnused); why != "" {
-			warned[g.Application] = true
-			out = append(out, overview.NewWarning(api.WarnGrantsNoEffect, object(g.Application), why,
-				"correct that, or remove the grants: usher grant list"))
-		}
-	}
 	for _, a := range append(s.View.Applications(), nil) {
-		if why := grant.PublicOnly(s.View, a); why != "" && !warned[ApplicationName(a)] {
-			out = append(out, overview.NewWarning(api.WarnPublicOnly, object(ApplicationName(a)), why, publicOnlyAdvice(s.View, a)))
+		name := ApplicationName(a)
+		if reasons := UselessGrants(s.View, name); len(reasons) > 0 {
+			out = append(out, overview.NewWarning(api.WarnGrantsNoEffect, object(name), excerpt.List(reasons, 3, "; "),
+				"correct that, or remove the grants: usher grant list"))
+		} else if why := grant.PublicOnly(s.View, a); why != "" {
+			out = append(out, overview.NewWarning(api.WarnPublicOnly, object(name), why, publicOnlyAdvice(s.View, a)))
 		}
 	}
 	for _, o := range grant.Overreaches(s.View) {
@@ -178,8 +218,8 @@ func Warnings(s overview.State) []api.Warning {
 	return out
 }
 
-// withoutEffect explains why a grant has no effect. It returns "" if the grant is effective.
-func withoutEffect(v fsm.View, g *fsm.Grant, defaultUnused bool) string {
+// withoutEffect explains why a grant has no effect. It returns "" if the grant is effective. s may be nil.
+func withoutEffect(v fsm.View, s *site, g *fsm.Grant, defaultUnused bool) string {
 	inDefault := g.Application == fsm.DefaultApplication
 	named, _, isKey := strings.Cut(g.Document, ":")
 	isKey = isKey && v.Application(named) != nil
@@ -192,7 +232,10 @@ func withoutEffect(v fsm.View, g *fsm.Grant, defaultUnused bool) string {
 	if access := v.Access(v.Application(g.Application)); access != fsm.AccessGranted {
 		return fmt.Sprintf("the grants of application %s are ignored, because its sign_in.access is %s", g.Application, access)
 	}
-	return grant.NeverMatches(v, g)
+	if s == nil {
+		return ""
+	}
+	return s.mismatch(g)
 }
 
 // ClosedAdvice says what to do about closed engines.

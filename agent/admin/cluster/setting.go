@@ -144,7 +144,7 @@ func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, e
 		return api.Setting{}, err
 	}
 	out := settingOf(c.View, spec)
-	out.Warnings = settingWarnings(before, c.View, spec.Key)
+	out.Warnings = settingWarnings(c, before, spec.Key)
 	if why := grant.NobodyGranted(c.View, nil); why != "" && spec.Key == access.SettingAccess && !grant.DefaultUnused(c.View) {
 		out.Warnings = append(out.Warnings, why+"; "+access.GrantAdvice(c.View, nil))
 	}
@@ -152,8 +152,12 @@ func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, e
 }
 
 // settingWarnings describes the effects of a change to some settings that an operator may not expect.
-func settingWarnings(before, after fsm.View, keys ...string) []string {
+func settingWarnings(c *rest.Call, before fsm.View, keys ...string) []string {
+	after := c.View
 	out := unreachedWarnings(after, keys...)
+	if len(grant.DroppedRoles(before, after)) > 0 {
+		out = append(out, access.LossWarnings(before, after, c.Now())...)
+	}
 	if fsm.SignInProvider.In(before) != fsm.SignInProvider.In(after) {
 		out = append(out, access.LocalUserWarnings(before, after)...)
 	}
@@ -220,7 +224,7 @@ func (h *handlers) unsetSetting(c *rest.Call, _ api.Nothing) (api.Setting, error
 		return api.Setting{}, err
 	}
 	out := settingOf(c.View, spec)
-	out.Warnings = settingWarnings(before, c.View, spec.Key)
+	out.Warnings = settingWarnings(c, before, spec.Key)
 	return out, nil
 }
 
@@ -280,7 +284,7 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 		return api.Settings{}, err
 	}
 	out := exported(c.View, false)
-	out.Warnings = slices.Concat(warnings, settingWarnings(before, c.View, slices.Sorted(maps.Keys(values))...))
+	out.Warnings = slices.Concat(warnings, settingWarnings(c, before, slices.Sorted(maps.Keys(values))...))
 	return out, nil
 }
 

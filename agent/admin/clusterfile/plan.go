@@ -80,6 +80,7 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 	}
 	p.warnOfLockouts(after)
 	p.warnOfGrants(after)
+	p.warnings = append(p.warnings, access.LossWarnings(p.before, after, p.call.Now())...)
 	p.warnOfUnusedSecrets()
 	return api.ClusterPlan{
 		Version: p.before.ConfigurationVersion(), Changes: p.changes(after), Widens: grant.Widened(p.before, after), Warnings: p.warnings,
@@ -119,6 +120,9 @@ func (p *planner) planSection(s section) error {
 func (p *planner) finishSection(s section) error {
 	if s.pruneLast {
 		return p.prune(s)
+	}
+	if s.section == "users" && p.in.Prune {
+		return p.pruneRoles()
 	}
 	for _, e := range s.entries {
 		if s.section == "applications" {
@@ -170,6 +174,30 @@ func (p *planner) prune(s section) error {
 		}
 	}
 	return nil
+}
+
+// pruneRoles leaves out new roles for local users whom the file does not have. Pruning a user removes the role too, so the next run
+// of the same file would add the entry again, and that widens access.
+func (p *planner) pruneRoles() error {
+	v := p.draft.View()
+	entries, _ := grant.Operators(fsm.TextKey(fsm.SignInRoles).In(v)) // The setting has been validated.
+	var kept []string
+	for _, o := range entries {
+		isNew := !slices.Contains(fsm.SignInRoles.In(p.before), o.Text)
+		if o.IsLocal && isNew && v.User(o.Name) == nil {
+			p.warn("%s does not get the entry %s, because the file has no such user", grant.SettingRoles, o.Text)
+		} else {
+			kept = append(kept, o.Text)
+		}
+	}
+
+	switch {
+	case len(kept) == len(entries):
+		return nil
+	case len(kept) == 0 && p.before.SettingRow(grant.SettingRoles) == nil:
+		return p.do(&fsm.UnsetSetting{Key: grant.SettingRoles})
+	}
+	return p.do(&fsm.SetSetting{Key: grant.SettingRoles, Value: strings.Join(kept, ",")})
 }
 
 // do applies a command to the draft copy of the state and, if that succeeds, adds the command to the plan.
@@ -247,17 +275,10 @@ func (p *planner) warnOfLockouts(after fsm.View) {
 	}
 }
 
-// warnOfGrants warns of grants that will open more, or less, than they seem to.
+// warnOfGrants says who will gain or lose access, and warns of grants that will open more, or less, than they seem to.
 func (p *planner) warnOfGrants(after fsm.View) {
 	for _, o := range grant.Overreaches(after) {
 		p.warn("%s; give it reach: path or reach: application", o.Text)
-	}
-	for _, g := range after.Grants() {
-		if old := p.before.Grant(g.Name); old == nil || old.Modified != g.Modified {
-			for _, why := range access.Unmatched(after, g, p.before) {
-				p.warn("grant %s: %s", g.Name, why)
-			}
-		}
 	}
 	for _, a := range append(after.Applications(), nil) {
 		name := access.ApplicationName(a)
@@ -265,21 +286,13 @@ func (p *planner) warnOfGrants(after fsm.View) {
 		if why := grant.PublicOnly(after, a); why != "" && why != grant.PublicOnly(p.before, before) {
 			p.warn("after these changes, %s", why)
 		}
-		if hasGrants(p.before, name) && hasGrants(after, name) { // The plan shows a first grant as a change of sign_in.access.
-			p.warnOfSideEffects(name, grant.ChangesIn(p.before, after, name))
+		if !hasGrants(p.before, name) && !hasGrants(after, name) {
+			continue
 		}
-	}
-}
 
-// warnOfSideEffects names the changes of access that the changed grants do not show: losses, and gains at addresses that they do not name.
-func (p *planner) warnOfSideEffects(application string, changes []api.AccessChange) {
-	for _, c := range changes {
-		place := cmp.Or(c.Document+c.Path, "every address that names no document and no granted path")
-		if len(c.Refuses) > 0 {
-			p.warn("application %s will refuse these at %s, unless a grant admits them: %s", application, place, strings.Join(c.Refuses, ", "))
-		}
-		if len(c.Admits) > 0 && c.Document+c.Path == "" {
-			p.warn("application %s will admit these to %s: %s", application, place, strings.Join(c.Admits, ", "))
+		p.warnings = append(p.warnings, access.GrantWarnings(p.before, after, name)...)
+		for _, line := range grant.Summary(access.Changes(p.before, after, name)) {
+			p.warn("application %s: %s", name, line)
 		}
 	}
 }

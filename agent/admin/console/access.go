@@ -32,23 +32,34 @@ func (v *request) AudienceText(a *api.Audience) string {
 
 // changesText describes whom a change of a grant admits and refuses, with a sentence for each.
 func (v *request) changesText(changes []api.AccessChange) (out []string) {
-	who := func(entries []string) string {
+	who := func(entries []string, also string) string {
 		var names []string
 		for _, to := range entries {
-			names = append(names, v.AudienceText(&api.Audience{To: []string{to}}))
+			if to == fsm.ToAnyone {
+				names = append(names, v.T("anonymous users"))
+			} else {
+				names = append(names, v.AudienceText(&api.Audience{To: []string{to}}))
+			}
+		}
+		if also != "" {
+			return v.T("%s, if also %s", strings.Join(names, ", "), also)
 		}
 		return strings.Join(names, ", ")
 	}
+
 	for _, c := range changes {
 		place := cmp.Or(c.Document+c.Path, v.T("every address that names no document and no granted path"))
 		if c.Document == "*" {
 			place = v.T("the whole application")
 		}
-		if len(c.Admits) > 0 {
-			out = append(out, v.T("This opens %s to: %s.", place, who(c.Admits)))
+
+		if c.ReservedBy != "" {
+			out = append(out, v.T("This opens %s, which the grant %s had reserved, to: %s.", place, c.ReservedBy, who(c.Admits, c.Also)))
+		} else if len(c.Admits) > 0 {
+			out = append(out, v.T("This opens %s to: %s.", place, who(c.Admits, c.Also)))
 		}
 		if len(c.Refuses) > 0 {
-			out = append(out, v.T("This closes %s, unless another grant applies, to: %s.", place, who(c.Refuses)))
+			out = append(out, v.T("This closes %s, unless another grant applies, to: %s.", place, who(c.Refuses, c.Also)))
 		}
 	}
 	return out

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/hint"
+	"github.com/ushercluster/usher/agent/engine/apps"
 )
 
 // access builds the Credentials page, which lists API tokens, join tokens, user tokens and the secrets that tasks use.
@@ -102,11 +103,11 @@ func (v *request) parseLifetime(form url.Values) (api.Duration, error) {
 	return api.Duration(d), nil
 }
 
-// roles returns the choices for a token's role, least privileged first.
+// roles returns the choices for the role of a token or a user, least privileged first.
 func (v *request) roles() []option {
 	return []option{
 		{"viewer", v.T("viewer: read-only access")}, {"runner", v.T("runner: read access, runs tasks")},
-		{"author", v.T("author: manages library files")},
+		{"author", v.T("author: deploys apps, manages files")},
 		{"scheduler", v.T("scheduler: manages tasks")}, {"license", v.T("license: manages licenses and seats")},
 		{"operator", v.T("operator: drains nodes, ends sessions, runs tasks")}, {"admin", v.T("admin: full access")},
 	}
@@ -121,6 +122,10 @@ func tokenDialog(v *request) (*dialog, error) {
 			{Name: "name", Label: v.T("Name"), Hint: "prometheus", Required: true},
 			{Name: "role", Label: v.T("Role"), Kind: "select", Options: v.roles()},
 			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
+			{
+				Name: "apps", Label: v.T("Limit to apps"),
+				Help: v.T("Names separated by commas. With the role author, the token deploys only these."),
+			},
 			{
 				Name: "documents", Label: v.T("Limit to documents"), Offer: offerKeys, Many: true,
 				Help: v.T("Names separated by commas; you can use the wildcards * and ?. Leave empty for all."),
@@ -137,10 +142,22 @@ func newToken(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err := v.api.CreateToken(v.ctx(), api.TokenSpec{
+	spec := api.TokenSpec{
 		Name: strings.TrimSpace(form.Get("name")), Role: form.Get("role"), TTL: ttl, Documents: words(form.Get("documents")),
 		Tags: words(form.Get("tags")), Tasks: words(form.Get("tasks")),
-	})
+	}
+
+	for _, app := range words(form.Get("apps")) {
+		if err := apps.CheckName(app); err != nil {
+			return nil, &fieldError{"apps", sentence(err.Error())}
+		}
+		if len(spec.Tags)+len(spec.Tasks) > 0 {
+			return nil, &fieldError{"apps", v.T("A token that is limited to node tags or tasks cannot access apps.")}
+		}
+		spec.LimitToApp(app)
+	}
+
+	t, err := v.api.CreateToken(v.ctx(), spec)
 	return v.secret(v.T("Token for %s", t.Name), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err
 }
 

@@ -75,7 +75,7 @@ func showGrant(v *request) (*pageModel, error) {
 		document = ""
 	}
 	audience, err := v.api.Audience(v.ctx(), g.Application, document, g.Path)
-	if err == nil { // A warning reports settings that the doors cannot use.
+	if err == nil && !g.NoMatch { // Warnings report settings that the doors cannot use, and a pattern that misses its requests.
 		lead = append(lead, v.T("Who can open it: %s.", v.AudienceText(&audience)))
 	}
 	if grant.OpensOtherPaths(g.GrantSpec) || document != "" {
@@ -147,14 +147,11 @@ func (v *request) reachField(g api.GrantSpec) []field {
 	return []field{f}
 }
 
-// saveGrant stores a grant, and leads to its page. If the change has affected users beyond what the grant names, it says so first.
+// saveGrant stores a grant, and says whom that admits or refuses. If there is nothing to say, it leads to the grant's page.
 func (v *request) saveGrant(name string, spec api.GrantSpec, only api.Option) (*pageModel, error) {
 	g, err := v.api.PutGrant(v.ctx(), name, spec, only)
 	back := at("people", "grants", name)
-	surprises := func(c api.AccessChange) bool {
-		return len(c.Refuses) > 0 || c.Document != g.Document || c.Path != g.Path
-	}
-	if err != nil || !slices.ContainsFunc(g.Changes, surprises) {
+	if err != nil || len(g.Changes) == 0 {
 		return redirectTo(back), err
 	}
 	return v.warned(v.T("The grant %s is saved", g.Name), back, append(v.changesText(g.Changes), g.Warnings...)...), nil
@@ -186,6 +183,9 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 	if err := v.refuseLists("to", spec.To, nil); err != nil {
 		return nil, err
 	}
+	if err := v.refuseQuery(spec); err != nil {
+		return nil, err
+	}
 	known, err := v.knownApplications()
 	if err != nil {
 		return nil, err
@@ -210,6 +210,21 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 		name = names[max(0, slices.IndexFunc(names, free))]
 	}
 	return v.saveGrant(name, spec, api.IfAbsent())
+}
+
+// refuseQuery returns an error for the pattern of a new grant if it has a query or a fragment.
+func (v *request) refuseQuery(spec api.GrantSpec) error {
+	beyond := grant.Place{Document: spec.Document, Path: spec.Path}.BeyondPath()
+	if beyond == "" {
+		return nil
+	}
+
+	name := "path"
+	if spec.Path == "" {
+		name = "document"
+	}
+	return &fieldError{name, v.T("The grant would match no request, because grants are not matched against %s. Remove that part. "+
+		"If a query parameter names the page, add it to door.document_patterns, and grant the document.", beyond)}
 }
 
 // firstGrant requests confirmation of an application's first grant, and lists the documents that will become inaccessible.

@@ -44,6 +44,10 @@ func userDialog(v *request) (*dialog, error) {
 			{Name: "name", Label: v.T("Name"), Required: true},
 			{Name: "password", Label: v.T("Password"), Kind: "password", Required: true},
 			{Name: "groups", Label: v.T("Groups"), Kind: "area", Help: v.T("One per line. Grants are checked against these groups.")},
+			{
+				Name: "role", Label: v.T("Role"), Kind: "select", Value: string(fsm.NoRole),
+				Options: append([]option{{string(fsm.NoRole), v.T("none: opens applications only")}}, v.roles()...),
+			},
 		},
 	}
 	name := v.r.PathValue("user")
@@ -54,6 +58,7 @@ func userDialog(v *request) (*dialog, error) {
 	q.Title, q.Command = v.T("Edit %s", name), command("usher", "user", "set", name, "--group", "GROUP")
 	q.Fields[0], q.Fields[2].Value = field{Name: "etag", Kind: "hidden", Value: u.Etag}, strings.Join(u.Groups, "\n")
 	q.Fields[1].Required, q.Fields[1].Help = false, v.T("Leave empty to keep the password. A new one signs the user out.")
+	q.Fields[3].Value = cmp.Or(u.Role, string(fsm.NoRole))
 	return q, err
 }
 
@@ -67,8 +72,21 @@ func putUser(v *request, form url.Values) (*pageModel, error) {
 	if err := v.refuseLists("groups", groups, stored.Groups); err != nil {
 		return nil, err
 	}
-	_, err := v.api.PutUser(v.ctx(), name, api.UserChange{Groups: groups, Password: form.Get("password")}, only)
-	return redirectTo(at("people")), err
+
+	// An unchanged role is left out, because it may come from a group, and must not become the user's own.
+	change := api.UserChange{Groups: groups, Password: form.Get("password")}
+	if role := form.Get("role"); role != cmp.Or(stored.Role, string(fsm.NoRole)) {
+		change.Role = role
+	}
+	u, err := v.api.PutUser(v.ctx(), name, change, only)
+
+	if change.Role != "" && u.Role != "" && u.Role != change.Role {
+		u.Warnings = append(u.Warnings, v.T("The user has the role %s, because sign_in.roles also has the entry %s.", u.Role, u.Rule))
+	}
+	if err != nil || len(u.Warnings) == 0 {
+		return redirectTo(at("people")), err
+	}
+	return v.warned(v.T("The user %s is saved", u.Name), at("people"), u.Warnings...), nil
 }
 
 func removeUserDialog(v *request) (*dialog, error) {

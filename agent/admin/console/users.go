@@ -328,9 +328,14 @@ func removeProvider(v *request, _ url.Values) (*pageModel, error) {
 func useProviderDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("provider")
 	address, err := v.api.Setting(v.ctx(), "sign_in.url")
+	current, currentErr := v.api.Setting(v.ctx(), string(fsm.SignInProvider))
+	text := []string{v.T("The provider is tested first. If no one could sign in, nothing is changed.")}
+	if currentErr == nil && current.Value != "" && current.Value != name {
+		text = append(text, v.T("Users sign in with the provider %s now. This change signs everyone out.", current.Value))
+	}
+
 	return &dialog{
-		Title: v.T("Require sign-in with %s?", name),
-		Text:  []string{v.T("The provider is tested first. If no one could sign in, nothing is changed.")},
+		Title: v.T("Require sign-in with %s?", name), Text: text,
 		Fields: []field{{
 			Name: "url", Label: v.T("Address at which users sign in"), Value: address.Value, Hint: "https://wiki.example.com",
 			Help: v.T("You can leave it empty if exactly one host has HTTPS."),

@@ -183,13 +183,16 @@ func printable(s string) bool {
 }
 
 // Propose applies a command for the caller, and returns when this node's state has it.
-func (c *Call) Propose(cmd fsm.Command) (fsm.Result, error) {
+func (c *Call) Propose(cmd fsm.Command) (fsm.Result, error) { return c.ProposeWidening(cmd, nil) }
+
+// ProposeWidening is like Propose, for a handler that knows further ways in which its command widens access.
+func (c *Call) ProposeWidening(cmd fsm.Command, widens []api.Widening) (fsm.Result, error) {
 	p, err := c.Proposal(cmd)
 	if err == nil {
 		err = c.GuardFiles(cmd)
 	}
 	if err == nil {
-		err = c.guardAccess(cmd)
+		err = c.guardAccess(cmd, widens)
 	}
 	if err == nil {
 		err = c.announce(cmd)
@@ -301,7 +304,7 @@ func keysOfPairs(pairs []fsm.Pair) []string { return slices.Collect(maps.Keys(Ma
 
 // guardAccess runs before a command is proposed. It closes the protected engines that an application is about to lose, and
 // returns a problem if the command would still widen access without the caller's consent: see api.HeaderWiden.
-func (c *Call) guardAccess(cmd fsm.Command) error {
+func (c *Call) guardAccess(cmd fsm.Command, widens []api.Widening) error {
 	named, application, ok := accessChange(cmd)
 	if !ok {
 		return nil
@@ -336,7 +339,7 @@ func (c *Call) guardAccess(cmd fsm.Command) error {
 			after, closing = closed, set
 		}
 	}
-	if err := refuseWidening(grant.Widened(before, after), named, consent); err != nil || closing == nil {
+	if err := refuseWidening(append(grant.Widened(before, after), widens...), named, consent); err != nil || closing == nil {
 		return err
 	}
 	if err := c.announce(cmd); err != nil {

@@ -125,6 +125,7 @@ func (h *handlers) application(c *rest.Call, v fsm.View, name string) (api.Appli
 		if why := grant.NobodyGranted(v, row); why != "" {
 			a.HostProblems = append(a.HostProblems, why+"; "+access.GrantAdvice(v, row))
 		}
+		a.HostProblems = append(a.HostProblems, access.UselessGrants(v, name)...)
 	}
 	return a, err
 }

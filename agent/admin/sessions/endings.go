@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm"
@@ -176,7 +176,7 @@ func accessThreats(before, after fsm.View, application string) (all []threat) {
 			all = append(all, refusalThreat(a, "", fsm.ToUser+u.Name))
 		}
 	}
-	for _, change := range grant.ChangesIn(before, after, application) {
+	for _, change := range access.Changes(before, after, application) {
 		for _, to := range change.Refuses {
 			all = append(all, refusalThreat(a, change.Document, to))
 		}

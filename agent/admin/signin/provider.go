@@ -80,7 +80,8 @@ func (h *Service) redirectToDoor(c *rest.Call, to string, tries byte) {
 	address := h.consoleAddress(c, v)
 	if address == "" {
 		c.SignInPage(http.StatusNotFound,
-			"Sign-in with a company account is not enabled at this address. An administrator can add the address to sign_in.consoles.")
+			"Sign-in with a company account is not enabled at this address. "+
+				"An administrator must give some user a role, and may have to add the address to sign_in.consoles.")
 		return
 	}
 	secret := signInSecret(c)

@@ -53,17 +53,29 @@ func includes(list, other []string) bool {
 	return has(fsm.ToAnyone) || !slices.ContainsFunc(other, lacks)
 }
 
-// Varies reports whether a grant applies to only a part of what a pattern of documents or of paths matches. The other pattern is empty,
+// Varies reports whether a grant decides for only a part of what a pattern of documents or of paths matches. The other pattern is empty,
 // and both are normalized with Key.
 func (s *Set) Varies(document, path string) bool {
+	if document == "*" {
+		path = "/*"
+	}
+
+	var everywhere []*grant // the grants that apply to all of the pattern
+	for i := range s.all {
+		if g := &s.all[i]; g.document != "" && covers(g.document, document) || g.path != "" && covers(g.path, path) {
+			everywhere = append(everywhere, g)
+		}
+	}
+
 	splits := func(whole, pattern string) bool {
 		wildcard := strings.IndexAny(whole, "*?")
 		return wildcard >= 0 && pattern != "" && canBeginWith(pattern, whole[:wildcard]) && !covers(pattern, whole)
 	}
-	if document == "*" {
-		path = "/*"
-	}
-	return slices.ContainsFunc(s.all, func(g grant) bool { return splits(document, g.document) || splits(path, g.path) })
+	return slices.ContainsFunc(s.all, func(g grant) bool {
+		// A grant makes no difference if a wider one of its kind admits its users anyway.
+		overrides := func(wider *grant) bool { return wider.includes(&g) && len(Outside(g.to, wider.to)) == 0 }
+		return (splits(document, g.document) || splits(path, g.path)) && !slices.ContainsFunc(everywhere, overrides)
+	})
 }
 
 // HasRules reports whether a rule can refuse users of an application. nil is the default application.

@@ -10,7 +10,7 @@
 //
 // The package does no I/O. Callers must extract documents and paths from requests in the same way as the engines do.
 //
-// Widened compares two states to find changes that admit more users, and Changes says who gains or loses access through grants.
+// Widened compares two states to find changes that admit more users, and Summary words who gains or loses access through grants.
 // Lockouts, NeverMatches and Overreaches find mistakes in one state.
 //
 // Operators parses sign_in.roles, which gives groups and users a role in the cluster. It is in this package because it normalizes

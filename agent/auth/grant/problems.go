@@ -126,7 +126,8 @@ func Refusal(v fsm.View) string {
 	return strings.Join(texts, "; ")
 }
 
-// NeverMatches explains why no request can match a grant. It returns "" if one can.
+// NeverMatches explains why the prefixes or the document patterns of its application let no request match a grant. It returns "" if they
+// let one.
 func NeverMatches(v fsm.View, g *fsm.Grant) string {
 	a := v.Application(g.Application)
 	if g.Path != "" {
@@ -134,7 +135,8 @@ func NeverMatches(v fsm.View, g *fsm.Grant) string {
 		if slices.ContainsFunc(prefixes, func(prefix string) bool { return canBeginWith(g.Path+"/", prefix+"/") }) {
 			return ""
 		}
-		return fmt.Sprintf("grant %s can never match: the paths of application %s begin with %s/", g.Name, g.Application, prefixes[0])
+		return fmt.Sprintf("grant %s can never match: the paths of application %s begin with %s/; use the path %[3]s%s",
+			g.Name, g.Application, prefixes[0], g.Path)
 	}
 	patterns := v.DocumentPatterns(a)
 	takesFolders := func(pattern string) bool { return pattern[0] != '/' || strings.HasSuffix(pattern, "}...") }
@@ -148,6 +150,29 @@ func NeverMatches(v fsm.View, g *fsm.Grant) string {
 			"pattern with {document}... to include folders", g.Name, settingPatterns, g.Application)
 	}
 	return ""
+}
+
+// QueryAdvice explains why a pattern with a query or a fragment matches no request, and what to grant instead. It returns "" for others.
+func QueryAdvice(p Place) (why, next string) {
+	beyond := p.BeyondPath()
+	rest := strings.TrimSuffix(p.Document+p.Path, beyond)
+	switch {
+	case beyond == "":
+		return "", ""
+	case beyond[0] == '#':
+		rest, _, _ = strings.Cut(rest, "?")
+		return "browsers do not send the fragment " + beyond,
+			"use the path " + rest + ", or the paths from which the page loads its data; for a # in a name, write the wildcard ?"
+	}
+
+	why = "grants are not matched against the query " + beyond
+	if p.Path == "" {
+		return why, "use the document " + rest
+	}
+	first, _, _ := strings.Cut(beyond, "&")
+	parameter, value, _ := strings.Cut(first, "=")
+	return why, fmt.Sprintf("use the path %s for all its pages, or add %s={document} to %s and grant the document %s",
+		rest, parameter, settingPatterns, value)
 }
 
 // Closed returns the documents that would become inaccessible if an application's first grant had the given pattern, namely all

@@ -19,15 +19,9 @@ func (p policy) set() *Set {
 		// Patterns are compared as written. If two spellings mean the same documents, that only reports too much.
 		return New(p.grants, p.name, NamesIn(p.View, func(pattern string) string { return pattern }))
 	case p.needsUser():
-		return Open(fsm.ToSignedIn)
+		return openSet(fsm.ToSignedIn)
 	}
-	return Open(fsm.ToAnyone)
-}
-
-// ChangesIn lists how the access to an application differs between two states; see Changes.
-func ChangesIn(before, after fsm.View, application string) []api.AccessChange {
-	old, next := policyOf(before, before.Application(application)), policyOf(after, after.Application(application))
-	return Changes(old.set(), next.set(), len(next.DocumentPatterns(next.app)) > 0)
+	return openSet(fsm.ToAnyone)
 }
 
 // OpensOtherPaths reports whether a grant for paths also opens the addresses that name no document and no granted path.
@@ -69,7 +63,7 @@ func (p policy) overreaches() (out []Overreach) {
 	intended := s.unnamed(func(g *grant) bool { return g.path == "" || g.reach != "" })
 	for i := range s.all {
 		g := &s.all[i]
-		more := outside(g.unnamed(), intended)
+		more := Outside(g.unnamed(), intended)
 		if len(more) == 0 {
 			continue
 		}
@@ -118,7 +112,7 @@ func (p policy) reachedBy(next policy) (out []api.Widening) {
 	// Those who get the whole application by the same change are admitted on purpose.
 	intended := slices.Concat(p.set().unnamed(nil), after.unnamed(func(g *grant) bool { return g.document == "*" }))
 	for _, g := range changed {
-		more := outside(after.unnamed(func(own *grant) bool { return own.name == g.Name }), intended)
+		more := Outside(after.unnamed(func(own *grant) bool { return own.name == g.Name }), intended)
 		who, old := excerpt.List(more, 10, ", "), p.Grant(g.Name)
 		switch {
 		case len(more) == 0:
@@ -153,4 +147,35 @@ func (p policy) describesDocuments() bool {
 		return p.app.HasSetting(settingPatterns)
 	}
 	return p.SettingRow(settingPatterns) != nil || strings.HasPrefix(fsm.EngineDriver.In(p.View), "qlik")
+}
+
+// openSet returns the Set that admits an entry of fsm.Grant.To to every address, as an application does that requires no grants.
+func openSet(to string) *Set {
+	return &Set{all: []grant{{document: "*", shown: "*", to: []string{to}}}}
+}
+
+// unnamed returns the sorted entries that s admits to addresses that name no document and no granted path. If only is not nil, it selects
+// the grants to consider.
+func (s *Set) unnamed(only func(*grant) bool) (out []string) {
+	for i := range s.all {
+		if g := &s.all[i]; only == nil || only(g) {
+			out = append(out, g.unnamed()...)
+		}
+	}
+	return sorted(out)
+}
+
+func (g *grant) unnamed() []string {
+	return slices.DeleteFunc(slices.Clone(g.to), func(to string) bool { return !g.opensUnnamed(to != fsm.ToAnyone) })
+}
+
+// Outside returns the entries that name a user whom the list others does not.
+func Outside(entries, others []string) []string {
+	others = sorted(slices.Clone(others))
+	return slices.DeleteFunc(slices.Clone(entries), func(to string) bool { return includes(others, []string{to}) })
+}
+
+func sorted(list []string) []string {
+	slices.Sort(list)
+	return slices.Compact(list)
 }

@@ -3,6 +3,7 @@ package grant
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/auth/user"
@@ -65,6 +66,12 @@ func parseOperator(text string) (Operator, error) {
 		o.Name = Group(name)
 	}
 	return o, nil
+}
+
+// DroppedRoles returns the entries of SettingRoles that only the first state has.
+func DroppedRoles(before, after fsm.View) []string {
+	kept := fsm.SignInRoles.In(after)
+	return slices.DeleteFunc(fsm.SignInRoles.In(before), func(entry string) bool { return slices.Contains(kept, entry) })
 }
 
 // RoleNames lists the roles for a message.

@@ -23,6 +23,17 @@ func NamesIn(v fsm.View, document func(string) string) Names {
 	return Names{Document: document, User: func(name string) string { return user.Canonical(name, ignoreCase) }}
 }
 
+// Entry normalizes an entry of fsm.Grant.To.
+func (n Names) Entry(to string) string {
+	if name, ok := strings.CutPrefix(to, fsm.ToUser); ok {
+		return fsm.ToUser + n.User(name)
+	}
+	if name, ok := strings.CutPrefix(to, fsm.ToGroup); ok {
+		return fsm.ToGroup + Group(name)
+	}
+	return to
+}
+
 // Set holds the grants of one application. It is immutable.
 type Set struct {
 	all    []grant
@@ -63,12 +74,7 @@ func New(rows []*fsm.Grant, application string, names Names) *Set {
 			g.folder = ""
 		}
 		for i, to := range row.To {
-			if name, ok := strings.CutPrefix(to, fsm.ToUser); ok {
-				to = fsm.ToUser + names.User(name)
-			} else if name, ok := strings.CutPrefix(to, fsm.ToGroup); ok {
-				to = fsm.ToGroup + Group(name)
-			}
-			g.to[i] = to
+			g.to[i] = names.Entry(to)
 		}
 		s.all, s.paths = append(s.all, g), s.paths || g.path != ""
 	}

@@ -185,7 +185,11 @@ func loosened(limits []limit, before, after policy) []api.Widening {
 	for _, l := range limits {
 		if (l.applies == nil || l.applies(before)) && l.wider(fsm.ListKey(l.key).In(before.View), fsm.ListKey(l.key).In(after.View)) {
 			old, next := fsm.TextKey(l.key).In(before.View), fsm.TextKey(l.key).In(after.View)
-			out = append(out, changed(l.key, old, next, "can admit requests that are refused now"))
+			effect := "can admit requests that are refused now"
+			if dropped := DroppedRoles(before.View, after.View); l.key == SettingRoles && len(dropped) > 0 {
+				effect += ", and drops " + strings.Join(dropped, ", ")
+			}
+			out = append(out, changed(l.key, old, next, effect))
 		}
 	}
 	return out

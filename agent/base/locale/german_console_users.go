@@ -16,6 +16,27 @@ func germanConsoleUsers() map[string]string {
 		"The name %s refers to the application default, which has no engine. Write it as %s": "" +
 			"Der Name %s gehört zur Anwendung default, die keine Engine hat. Schreiben Sie ihn als %s",
 
+		"anonymous users":                     "anonyme Benutzer",
+		"Limit to apps":                       "Auf Apps beschränken",
+		"The user %s is saved":                "Der Benutzer %s ist gespeichert",
+		"none: opens applications only":       "keine: öffnet nur Anwendungen",
+		"author: deploys apps, manages files": "author: stellt Apps bereit, verwaltet Dateien",
+
+		"This opens %s, which the grant %s had reserved, to: %s.": "Das öffnet %s, bisher durch die Berechtigung %s reserviert, für: %s.",
+		"Names separated by commas. With the role author, the token deploys only these.": "" +
+			"Namen, durch Kommas getrennt. Mit der Rolle author stellt das Token nur diese bereit.",
+		"A token that is limited to node tags or tasks cannot access apps.": "" +
+			"Ein Token, das auf Knoten-Tags oder Aufgaben beschränkt ist, hat keinen Zugriff auf Apps.",
+		"The user has the role %s, because sign_in.roles also has the entry %s.": "" +
+			"Der Benutzer hat die Rolle %s, weil sign_in.roles auch den Eintrag %s enthält.",
+		"Users sign in with the provider %s now. This change signs everyone out.": "" +
+			"Die Benutzer melden sich derzeit über den Anbieter %s an. Diese Änderung meldet alle ab.",
+		"The grant would match no request, because grants are not matched against %s. Remove that part. " +
+			"If a query parameter names the page, add it to door.document_patterns, and grant the document.": "" +
+			"Die Berechtigung würde auf keine Anfrage passen, weil Berechtigungen nicht mit %s verglichen werden. " +
+			"Entfernen Sie diesen Teil. Wenn ein Abfrageparameter die Seite benennt, nehmen Sie ihn in door.document_patterns auf " +
+			"und geben Sie das Dokument frei.",
+
 		"Apps or documents":                      "Apps oder Dokumente",
 		"A grant for paths opens":                "Eine Berechtigung für Pfade öffnet",
 		"only these paths":                       "nur diese Pfade",
@@ -78,7 +99,6 @@ func germanConsoleUsers() map[string]string {
 		"Apply license":                   "Lizenz anwenden",
 		"Apply this license?":             "Diese Lizenz anwenden?",
 		"Assign seat":                     "Platz zuweisen",
-		"author: manages library files":   "author: verwaltet Bibliotheksdateien",
 		"Authorization code":              "Autorisierungscode",
 		"Authorize":                       "Autorisieren",
 		"available from %s":               "frei ab %s",

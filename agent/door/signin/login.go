@@ -377,6 +377,8 @@ func (x *flow) confirmSignIn() bool {
 	p := &page.Page{Language: t.Language, Heading: t.T("You are signed in"), Text: t.T("You are signed in as %s.", k.Pass.Name)}
 	if x.Portal {
 		p.Links = append(p.Links, page.Link{Text: t.T("Continue"), To: x.OwnPath})
+	} else if x.Settings.Start != "" { // The sign-in host itself has nothing to open.
+		p.Links = append(p.Links, page.Link{Text: t.T("Continue"), To: x.Settings.Start})
 	}
 	if x.Settings.CanChangePassword(k.Pass.Subject) {
 		p.Links = append(p.Links, page.Link{Text: t.T("Change password"), To: x.OwnPath + PasswordPath})

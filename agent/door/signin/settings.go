@@ -28,6 +28,7 @@ type Settings struct {
 	URL      string                            // scheme and host to which the provider sends users back, without a slash at the end
 	Hosts    []string                          // secondary hosts, in lowercase; *.example.com matches all subdomains
 	Consoles []string                          // URLs of the consoles that sign in here; set only for the sign-in host
+	Start    string                            // URL of the applications' start page, or ""; set only for the sign-in host
 	Frames   *FrameSettings                    // sites that may embed the application, or nil
 	Open     bool                              // anonymous users are allowed too
 	Life     time.Duration                     // lifetime of a sign-in cookie

@@ -108,6 +108,10 @@ func grantAdd(c *command.Call) error {
 		return command.Usage("use --to group:NAME, --to user:NAME, --to signed-in or --to anyone",
 			"a grant needs --to, which says who gets access")
 	}
+	if why, next := grant.QueryAdvice(grant.Place{Document: spec.Document, Path: spec.Path}); why != "" {
+		return command.Usage(next, "the grant would match no request, because %s", why)
+	}
+
 	known := sessions.KnownApplications(c)
 	spec, err := confirmFirstGrant(c, spec, known)
 	if err != nil {

@@ -103,8 +103,9 @@ func loginAddress(text string) (string, error) {
 // signInWithBrowser returns a token for the account with which the user signs in at the console.
 func signInWithBrowser(c *command.Call, address string, offer api.SignInOffer) (string, error) {
 	if offer.Provider == "" {
-		return "", command.Failed("use a token with --token-file; or an administrator sets up sign-in and sign_in.roles, and for the "+
-			"address of one node also sign_in.consoles", "sign-in with a company account is not enabled at %s", address)
+		return "", command.Failed("use a token with --token-file; or an administrator gives your account a role, with usher user set "+
+			"USER --role ROLE or sign_in.roles, and for the address of one node also sets sign_in.consoles",
+			"no account can sign in at %s: no one has a role, or sign-in is not set up there", address)
 	}
 	secret := rand.Text() + rand.Text()
 	hash := sha256.Sum256([]byte(secret))

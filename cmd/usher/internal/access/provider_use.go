@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/urfave/cli/v2"
@@ -8,6 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
 )
 
 func providerUseCommand(p *command.Program) *cli.Command {
@@ -44,7 +46,28 @@ func addLocalProvider(c *command.Call) error {
 	return nil
 }
 
+// confirmSwitch asks at a terminal before another provider replaces the one in use.
+func confirmSwitch(c *command.Call) error {
+	if !c.Terminal.In || c.CLI.Bool("yes") {
+		return nil
+	}
+	current, err := command.InvokeWith(c, c.API.Setting, string(fsm.SignInProvider))
+	if err != nil || current.Value == "" || current.Value == c.Arg(0) {
+		return err
+	}
+
+	err = c.Confirm("users sign in with provider %s now. Sign everyone out, and admit the users of provider %s instead", current.Value,
+		c.Arg(0))
+	if err != nil {
+		return err
+	}
+	return c.CLI.Set("yes", "true") // The question about wider access would ask the same again.
+}
+
 func providerUse(c *command.Call) error {
+	if err := confirmSwitch(c); err != nil {
+		return err
+	}
 	if c.Arg(0) == localKind {
 		if err := addLocalProvider(c); err != nil {
 			return err
@@ -63,6 +86,7 @@ func providerUse(c *command.Call) error {
 			o.Line("make sure that this redirect URI is registered with the provider: %s", u.Callback)
 		}
 		o.Warnings(u.Warnings)
-		o.Line("next: open that address in a browser; to admit only some of the provider's users, run usher grant add")
+		o.Line("next: open %s in a browser; to admit only some of the provider's users, run usher grant add",
+			cmp.Or(u.StartPage, "that address"))
 	})
 }

@@ -138,7 +138,7 @@ func limitToApps(c *command.Call, spec *api.TokenSpec) error {
 		if len(spec.Tags)+len(spec.Tasks) > 0 {
 			return command.Usage("create two tokens", "a token that is limited by --tag or --task cannot access apps")
 		}
-		spec.Documents = append(spec.Documents, api.AppsLibrary+"/"+name+"/*", "apps:"+name)
+		spec.LimitToApp(name)
 		if !c.CLI.IsSet("role") {
 			spec.Role = string(fsm.RoleAuthor)
 		}

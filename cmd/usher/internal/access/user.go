@@ -188,6 +188,7 @@ func userPrint(c *command.Call, u api.User) error {
 	}
 	return c.Print(u, func(o *output.Printer) {
 		o.Facts("user", u.Name, "groups", strings.Join(u.Groups, ", "), "role", u.Role, "changed", c.RelativeTime(u.At)+" by "+u.By)
+		o.Warnings(u.Warnings)
 	})
 }
 

@@ -1,0 +1,268 @@
+package access
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/projection"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// Changes lists who gains and who loses access to an application between two states, and where. It builds example requests for every
+// affected pattern and for its overlaps with the others, and lets the door decide each in both states. So every statement is true for
+// some request. The first state must be a stored one, which has the apps and the tokens.
+func Changes(before, after fsm.View, application string) []api.AccessChange {
+	c := &comparison{stored: before, changed: changedPlaces(before, after, application), claims: map[claim]grant.Pattern{}}
+	c.affectsAll = accessSettings(before, application) != accessSettings(after, application)
+	if len(c.changed) == 0 && !c.affectsAll {
+		return nil
+	}
+
+	c.old = siteOf(before, application, before)
+	c.next = siteOf(after, application, before)
+	if c.old == nil || c.next == nil || c.next.Unused {
+		return nil
+	}
+
+	c.probe(c.next)
+	if c.affectsAll { // The patterns may have had other addresses until now.
+		c.probe(c.old)
+	}
+	return c.summary()
+}
+
+// changedPlaces returns the patterns of the grants that differ between two states.
+func changedPlaces(before, after fsm.View, application string) map[grant.Place]bool {
+	out := map[grant.Place]bool{}
+	for _, g := range slices.Concat(grantsOf(before, application), grantsOf(after, application)) {
+		old, next := before.Grant(g.Name), after.Grant(g.Name)
+		isKept := old != nil && next != nil && old.Application == next.Application && grant.PlaceOf(old) == grant.PlaceOf(next)
+		if !isKept || old.Reach != next.Reach || !slices.Equal(old.To, next.To) {
+			out[grant.PlaceOf(g)] = true
+		}
+	}
+	return out
+}
+
+// accessSettings returns a text that differs between two states if the same grants may decide differently in them.
+func accessSettings(v fsm.View, application string) string {
+	a := v.Application(application)
+	v = v.For(a)
+	return fmt.Sprint(v.Access(a), fsm.UserSource.In(v), v.Prefixes(a), v.DocumentPatterns(a), a.DocumentHosts(),
+		projection.GrantNames(v).Document("A"), projection.GrantNames(v).User("A"))
+}
+
+// comparison collects the differences between two states of a site.
+type comparison struct {
+	old, next  *site
+	stored     fsm.View
+	changed    map[grant.Place]bool
+	affectsAll bool                    // a setting has changed, so unchanged patterns are affected too
+	claims     map[claim]grant.Pattern // with the normalized place
+}
+
+// claim says that the users who match an entry, and also another one unless that is "", are newly admitted or refused at a place.
+type claim struct {
+	place       grant.Place
+	entry, also string
+	admits      bool
+}
+
+// patterns returns the patterns of both states as a site reads them. It omits those that miss their requests there, because a statement
+// about them would be taken for one about these requests.
+func (c *comparison) patterns(s *site) (documents, paths []grant.Pattern) {
+	documents = []grant.Pattern{grant.Everywhere().In(s.Names)}
+	seen := map[grant.Place]bool{grant.Everywhere(): true}
+	for _, g := range slices.Concat(c.old.grants, c.next.grants) {
+		switch place := grant.PlaceOf(g); {
+		case seen[place] || s.mismatch(g) != "":
+		case place.Path != "":
+			paths = append(paths, place.In(s.Names))
+		default:
+			documents = append(documents, place.In(s.Names))
+		}
+		seen[grant.PlaceOf(g)] = true
+	}
+	return documents, paths
+}
+
+// probe compares the decisions on example requests for the addresses of one of the two sites.
+func (c *comparison) probe(s *site) {
+	documents, paths := c.patterns(s)
+	for _, p := range paths {
+		c.probePattern(s, p, paths, documents)
+	}
+
+	// A changed path has been combined with every document above.
+	paths = slices.DeleteFunc(paths, func(p grant.Pattern) bool { return c.changed[p.Place] })
+	for _, d := range documents {
+		c.probePattern(s, d, documents, paths)
+	}
+
+	// Any change of a grant can affect the addresses that no grant names.
+	for _, at := range s.visits(pathSpots("/", "/*")) {
+		isReserved := func(s *site) bool { return s.Grants() != nil && s.Grants().Reserves(&at.Access) }
+		if len(at.Access.Documents) == 0 && !isReserved(c.old) && !isReserved(c.next) {
+			c.compare(grant.Pattern{}, at.Address)
+		}
+	}
+}
+
+// probePattern compares a pattern, if it is affected, and its overlap with each other one of its kind.
+func (c *comparison) probePattern(s *site, affected grant.Pattern, sameKind, otherKind []grant.Pattern) {
+	if !c.affectsAll && !c.changed[affected.Place] {
+		return
+	}
+
+	for _, p := range sameKind {
+		if p.Encloses(affected) { // The affected pattern's own examples are in both.
+			continue
+		}
+		var spots []projection.Spot
+		for _, both := range affected.Overlaps(p) {
+			spots = append(spots, s.spots(both.In(s.Names))...)
+		}
+
+		// A request can need a grant of each kind. The change may then affect only the users of the other one.
+		for _, own := range slices.Clone(spots) {
+			for _, other := range otherKind {
+				spots = append(spots, own.Within(s.spots(other))...)
+			}
+		}
+
+		for _, at := range s.visits(spots) {
+			// If a narrower pattern has changed too, the difference belongs to that one.
+			isCause := func(other grant.Pattern) bool {
+				return c.changed[other.Place] && other.Contains(&at.Access) && p.Encloses(other)
+			}
+			if p.Contains(&at.Access) && !slices.ContainsFunc(sameKind, isCause) {
+				c.compare(p, at.Address)
+			}
+		}
+	}
+}
+
+// compare records whom the doors treat differently at an address.
+func (c *comparison) compare(p grant.Pattern, address projection.Address) {
+	before, reached := c.old.visit(address)
+	after, reaches := c.next.visit(address)
+	if !reached || !reaches { // Grants do not decide whether an address leads to the application.
+		return
+	}
+
+	for _, entries := range c.onlyAdmittedBy(after, before) {
+		c.claims[claim{p.Place, entries[0], entries[1], true}] = p
+	}
+	for _, entries := range c.onlyAdmittedBy(before, after) {
+		c.claims[claim{p.Place, entries[0], entries[1], false}] = p
+	}
+}
+
+// onlyAdmittedBy returns the users for whom one visit is admitted and the other refused, each as an entry and a second one that may be "".
+func (c *comparison) onlyAdmittedBy(one, other visit) (out [][2]string) {
+	differs := func(entries ...string) bool {
+		p, exists := personOf(entries...)
+		if !exists || !one.admits(p) || other.admits(p) {
+			return false
+		}
+
+		// A local user may be unaffected because of their groups. A token in their name has its own.
+		hasToken := slices.ContainsFunc(c.stored.UserTokens(), func(t *fsm.UserToken) bool { return t.User == p.name && t.Revoked == 0 })
+		return hasToken || one.admits(one.site.known(p)) && !other.admits(other.site.known(p))
+	}
+
+	if differs(fsm.ToAnyone) {
+		out = append(out, [2]string{fsm.ToAnyone})
+	}
+	if (one.site.KnowsUsers() || other.site.KnowsUsers()) && differs(fsm.ToSignedIn) {
+		return append(out, [2]string{fsm.ToSignedIn}) // That includes every user and group.
+	}
+
+	for _, entries := range candidates(one.admitted(), other.admitted()) {
+		if differs(entries[:]...) {
+			out = append(out, entries)
+		}
+	}
+	return out
+}
+
+// candidates returns the least that users need to satisfy some lists of entries: one entry that is in all of them, or else one of the
+// first and one of the last. It omits what satisfies the other lists too, which saves most decisions.
+func candidates(lists, others [][]string) (out [][2]string) {
+	if len(lists) == 0 {
+		return nil
+	}
+	first, last := lists[0], lists[len(lists)-1]
+
+	for _, a := range first {
+		if slices.Contains(last, a) {
+			out = append(out, [2]string{a})
+			continue
+		}
+		for _, b := range grant.Outside(last, first) {
+			out = append(out, [2]string{a, b})
+		}
+	}
+
+	return slices.DeleteFunc(out, func(entries [2]string) bool {
+		misses := func(list []string) bool {
+			return !slices.Contains(list, entries[0]) && !slices.Contains(list, entries[1])
+		}
+		isEveryone := entries[0] == fsm.ToAnyone || entries[0] == fsm.ToSignedIn // The caller has tried these.
+		return isEveryone || len(others) > 0 && !slices.ContainsFunc(others, misses)
+	})
+}
+
+// isImplied reports whether another claim says the same for more users, or for a wider place. A gain at a narrower pattern is never
+// implied by one at a wider pattern, because the operator must learn what else a grant opens.
+func (c *comparison) isImplied(k claim) bool {
+	mayBeWider := !k.admits || k.place == grant.Place{}
+	for other, pattern := range c.claims {
+		forAccounts := other.entry == fsm.ToSignedIn && k.entry != fsm.ToAnyone
+		forEntry := other.entry == k.entry || other.entry == k.also
+		hasUsers := (forAccounts || forEntry) && (other.also == "" || other.also == k.also)
+		if other == k || other.admits != k.admits || !hasUsers {
+			continue
+		}
+		if other.place == k.place || mayBeWider && pattern.Encloses(c.claims[k]) {
+			return true
+		}
+	}
+	return false
+}
+
+// summary groups the claims by place.
+func (c *comparison) summary() (out []api.AccessChange) {
+	claims := slices.SortedFunc(maps.Keys(c.claims), func(a, b claim) int { // Descending order puts the unnamed addresses last.
+		return cmp.Or(strings.Compare(b.place.Document, a.place.Document), strings.Compare(b.place.Path, a.place.Path),
+			strings.Compare(a.also, b.also), strings.Compare(a.entry, b.entry))
+	})
+	claims = slices.DeleteFunc(claims, c.isImplied)
+
+	for i, k := range claims {
+		if i == 0 || claims[i-1].place != k.place || claims[i-1].also != k.also {
+			out = append(out, api.AccessChange{Document: k.place.Document, Path: k.place.Path, Also: k.also})
+		}
+		if change := &out[len(out)-1]; k.admits {
+			change.Admits = append(change.Admits, k.entry)
+			change.ReservedBy = c.reservedBy(k.place)
+		} else {
+			change.Refuses = append(change.Refuses, k.entry)
+		}
+	}
+	return out
+}
+
+// reservedBy returns the name of a grant for a part of the application whose pattern the change does not name, or "".
+func (c *comparison) reservedBy(place grant.Place) string {
+	i := slices.IndexFunc(c.old.grants, func(g *fsm.Grant) bool { return grant.PlaceOf(g) == place })
+	if i < 0 || c.changed[place] || place == grant.Everywhere() {
+		return ""
+	}
+	return c.old.grants[i].Name
+}

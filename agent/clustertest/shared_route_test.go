@@ -261,6 +261,8 @@ func TestNTLMHandshakeReachesOneServerOnOneConnection(t *testing.T) {
 		c.share()
 		for i := range 24 {
 			b := c.user(c.Node(1 + i%3))
+			b.client.Transport = &http.Transport{DialContext: c.User.DialContext} // keeps its connection open
+			defer b.client.CloseIdleConnections()
 			keepsCookies := i%2 == 0
 			if !keepsCookies {
 				b = b.IgnoringNewCookies()

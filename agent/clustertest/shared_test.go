@@ -119,8 +119,8 @@ func TestIdleSessionsOfSharedServerCountAfterTheirNodeHasStopped(t *testing.T) {
 		c.spec.Settings = map[string]string{"engine.max_sessions": "2", "session.idle_timeout": "1m"}
 		c.share()
 		owner, other := c.owner()
-		b := c.userOn("wiki", other)
-		c.userOn("wiki", other)
+		b := c.userOn("wiki", owner)
+		c.userOn("wiki", owner)
 		expect := func(when string, sessions, absent int) {
 			t.Helper()
 			time.Sleep(4 * time.Second)

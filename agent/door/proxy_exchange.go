@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"time"
 
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/cookie"
@@ -44,11 +45,12 @@ type exchange struct {
 	session  session.ID
 	isNew    bool               // the current attempt opens a new session on a remote engine
 	spare    *routes.Route      // another route to the engine of the current attempt, which then need not wait for its own; or nil
-	waited   bool               // the request has waited for an engine to return
 	history  *session.History   // set while this node adopts the session from another route
 	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
 	stream   *admission         // set if the response is an event stream
 	auth     *authResult        // nil without forward authentication
+
+	waitsUntil time.Time // the limit of awaitAnyEngine; zero until the request has waited for an engine
 }
 
 // handleUser serves a user's request. It runs in the connection's goroutine.
@@ -281,9 +283,10 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 	}
 	b, pr := x.bind(ctx)
 	var tried []peer.EngineID
+	var refused session.Refusal
 	repeated, follows := false, 0
 	for tries := maxAttempts; tries > 0; tries-- {
-		if pr != nil && x.awaitAnyEngine(ctx, pr) {
+		for pr != nil && x.awaitAnyEngine(ctx, pr, refused) {
 			tried = nil
 			tries = maxAttempts
 			b, pr = x.bind(ctx)
@@ -315,6 +318,7 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 			f = &session.Failure{Final: pr, Sent: true, Err: f.Err}
 		}
 		x.d.recordFailure(x, f)
+		refused = f.Refusal
 		// The engine never got the new session, so it must not count toward its load.
 		if !f.Sent && b.Decided != 0 {
 			x.d.balancer.Undo(b)

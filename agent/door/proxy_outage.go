@@ -42,7 +42,7 @@ func (x *exchange) awaitEngine(ctx context.Context, b balancer.Binding, f *sessi
 		return f
 	}
 
-	x.waited = true
+	x.waitsUntil = x.d.cfg.Now() // It does not wait again as a new user.
 	end, hasRoom := x.beginWait()
 	defer end()
 
@@ -60,29 +60,48 @@ func (x *exchange) awaitEngine(ctx context.Context, b balancer.Binding, f *sessi
 	return f
 }
 
+// holdUpload delays an upload while this node finds that a shared engine may be restarting, and reports whether it has. The other routes
+// seem to work until their next probe, and the upload could not be repeated once one of them has refused it.
+func (x *exchange) holdUpload(ctx context.Context, engine string) (held bool) {
+	e := x.d.owner.Engines()[engine]
+	if e == nil || !x.body.streamed() {
+		return false
+	}
+
+	mayRestart := func() bool {
+		health, since := e.Health()
+		lasts := x.d.cfg.Now().Sub(since)
+		return health == peer.Dead && lasts < x.set.Place.FailAfter || health == peer.Unhealthy && lasts < returnNoticed
+	}
+	until := x.d.cfg.Now().Add(x.set.Place.FailAfter + returnNoticed)
+	for mayRestart() && x.d.routes().WorksElsewhere(engine, x.d.cfg.Self) && x.d.cfg.Now().Before(until) && pause(ctx, enginePause) {
+		held = true
+	}
+	return held
+}
+
 // outages holds since when new users have found all engines of an application down. The zero value is ready to use.
 type outages struct {
 	since sync.Map // a time.Time for each name of an application
 }
 
 // awaitAnyEngine lets a request that was refused with pr wait while its application's last engines may be restarting. It reports whether
-// one has returned.
-func (x *exchange) awaitAnyEngine(ctx context.Context, pr *page.Problem) bool {
-	if pr.Code != page.NoEngine.Code || x.waited || !x.body.replayable() {
-		return false
-	}
-	engines := x.d.enginesOf(x.set)
-	if !slices.ContainsFunc(engines, isDown) {
+// one seems to have returned. refused is the last refusal of an engine, if any.
+func (x *exchange) awaitAnyEngine(ctx context.Context, pr *page.Problem, refused session.Refusal) bool {
+	wasDown := refused == session.RefusedDead || refused == session.RefusedUnhealthy
+	mayPass := pr.Code == page.NoEngine.Code && (pr.EnginesDown || wasDown)
+	if !mayPass || !x.body.replayable() {
 		return false
 	}
 
-	x.waited = true
+	if x.waitsUntil.IsZero() {
+		since, _ := x.d.outages.since.LoadOrStore(x.set.Application.Name, x.d.cfg.Now())
+		x.waitsUntil = since.(time.Time).Add(x.set.Place.FailAfter + returnNoticed)
+	}
 	end, hasRoom := x.beginWait()
 	defer end()
 
-	since, _ := x.d.outages.since.LoadOrStore(x.set.Application.Name, x.d.cfg.Now())
-	until := since.(time.Time).Add(x.set.Place.FailAfter + returnNoticed)
-	for hasRoom && x.d.cfg.Now().Before(until) && !x.d.sockets.isClosing() && pause(ctx, enginePause) {
+	for hasRoom && x.d.cfg.Now().Before(x.waitsUntil) && !x.d.sockets.isClosing() && pause(ctx, enginePause) {
 		if slices.ContainsFunc(x.d.enginesOf(x.set), isOpen) {
 			return true
 		}
@@ -115,12 +134,6 @@ func (d *Door) enginesOf(set *Settings) []placement.Candidate {
 func isOpen(c placement.Candidate) bool {
 	open, _ := placement.Eligible(c, placement.Request{})
 	return open
-}
-
-// isDown reports whether only its health keeps new users from an engine. A restarted engine is unhealthy until its probes pass.
-func isDown(c placement.Candidate) bool {
-	_, why := placement.Eligible(c, placement.Request{})
-	return why == placement.Dead || why == placement.Unhealthy
 }
 
 // cutSilentEngines ends the requests that wait for an engine whose machine is gone, if they can be served elsewhere. Otherwise they keep

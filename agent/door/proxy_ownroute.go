@@ -24,9 +24,13 @@ func (d *Door) ownRoute(dir *peers.Directory, e peer.EngineID, set *Settings) pe
 
 // firstRoute returns the route of the first attempt for b. It sets x.history if this node is about to adopt the session.
 func (x *exchange) firstRoute(ctx context.Context, b balancer.Binding) peer.EngineID {
+	held := x.holdUpload(ctx, b.Engine.Name())
 	dir := x.directory()
 	route := x.d.peers.Route(dir, b.Engine)
 	own := x.d.ownRoute(dir, b.Engine, x.set)
+	if held { // Only this node's own view of the engine is current.
+		own = peer.MakeEngineID(x.d.cfg.Self, b.Engine.Name())
+	}
 	if own == "" {
 		return route
 	}

@@ -37,6 +37,12 @@ func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailur
 		if f == nil {
 			return nil
 		}
+		if f.Refusal == session.RefusedDead && x.replayable(f) && x.holdUpload(ctx, b.Engine.Name()) {
+			f = x.awaitHome(ctx, b, x.try(ctx, b, nil))
+			if f == nil {
+				return nil
+			}
+		}
 		// If no route is left now, the spare one still applies, because the attempt has relied on it instead of waiting for its own.
 		if next := x.nextRoute(tried); next != nil {
 			x.spare = next

@@ -61,7 +61,7 @@ func TestErrorPageSaysWhatIsWrongWithProvider(t *testing.T) {
 			if why := s.nodes[0].door.Refuses(); strings.Contains(why, want) != (want != "userinfo") {
 				t.Errorf("%s: the status says %q, want the fault named unless it concerns only one user", want, why)
 			}
-			if _, status := s.nodes[0].door.readStatus(); status != http.StatusOK {
+			if _, status := s.nodes[0].door.readStatus(false); status != http.StatusOK {
 				t.Errorf("%s: load balancers get %d, want 200", want, status)
 			}
 			if a.code != "sign_in_provider" || !strings.Contains(a.body, want) || strings.Contains(a.body, "cookies") ||

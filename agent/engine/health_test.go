@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -274,14 +275,38 @@ func TestEngineIsDeadWhileItRefusesConnections(t *testing.T) {
 		}
 		f.serve(status(200))
 		defer f.stop()
-		time.Sleep(2300 * time.Millisecond)
-		wantHealth(t, e, peer.Unhealthy)
+		time.Sleep(500 * time.Millisecond) // Users are waiting, so the two probes come sooner.
+		wantHealth(t, e, peer.Healthy)
 		if s := e.Status(); !s.LostAt.IsZero() {
 			t.Errorf("LostAt = %v after the engine returned, want zero", s.LostAt)
 		}
-		time.Sleep(2300 * time.Millisecond)
-		wantHealth(t, e, peer.Healthy)
 	})
+}
+
+func TestEngineWithoutAnAddressOrARouteIsDeadLikeASilentOne(t *testing.T) {
+	for _, failure := range []error{&net.DNSError{Err: "no such host", IsNotFound: true}, syscall.ENETUNREACH} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeEngine(t)
+			f.serve(status(200))
+			defer f.stop()
+			e := f.engine(nil)
+			var fails atomic.Bool
+			dial := e.dial
+			e.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if fails.Load() {
+					return nil, failure
+				}
+				return dial(ctx, network, addr)
+			}
+			defer run(t, e)()
+
+			fails.Store(true)
+			time.Sleep(15 * time.Second)
+			wantHealth(t, e, peer.Unhealthy)
+			time.Sleep(10 * time.Second)
+			wantHealth(t, e, peer.Dead)
+		})
+	}
 }
 
 func TestStoppingDuringAProbeLeavesHealthUnchanged(t *testing.T) {

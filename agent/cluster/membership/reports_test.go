@@ -349,6 +349,7 @@ func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	refusing.Load.Engines[0].Usage.Signal, refusing.Load.Engines[0].Usage.Failures = peer.SignalRequests, peer.FailuresSuspected
 	refusing.Load.Engines[0].FromCluster, refusing.Load.Engines[0].Builtin = true, true
 	refusing.Load.Engines[0].Traced = 7
+	refusing.Load.Engines[0].CertificateEnds = 1 << 31
 	refusing.Load.DiskHangs = true
 	later := append(append([]byte{200}, encodeReport(refusing)[1:]...), "what version 200 says more"...)
 	if got, err := decodeReport(later); err != nil || !cmp.Equal(got, refusing) {

@@ -82,6 +82,8 @@ func (s *Store) Merge(records []Record) error {
 		switch {
 		case r.Deleted && old.engine == e.engine: // The entry may already name the engine to which the session has moved.
 			s.write(Name(r.Name), entry{})
+		case e.isLink() && old.open && time.Duration(e.used-old.used) <= CallTimeout:
+			// The search for a client key has renewed this link, just before the key got a session of its own.
 		case !r.Deleted && (!exists || r.replaces(time.Duration(e.used-old.used))):
 			s.write(Name(r.Name), e)
 		}

@@ -245,6 +245,9 @@ func problemNoPlace(s closedEngines) *page.Problem {
 	if why := s.String(); why != "" {
 		p.Title = "No engine accepts new sessions: " + why + ". Please try again."
 	}
+	for _, reason := range s {
+		p.EnginesDown = p.EnginesDown || reason == placement.Dead || reason == placement.Unhealthy
+	}
 	return &p
 }
 

@@ -30,6 +30,8 @@ type Problem struct {
 	TitleIn func(locale.Locale) string
 
 	Reason string // the cause, for operators only; "" if Title states it
+
+	EnginesDown bool // with NoEngine: an engine is dead or unhealthy, and so may be restarting
 }
 
 // The fixed error responses. They reveal no nodes, addresses or internal errors.

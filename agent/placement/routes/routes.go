@@ -125,12 +125,20 @@ func (t Table) All(e peer.EngineID) []peer.EngineID {
 	return all
 }
 
-// Through returns a node's route to an engine if that is active and works, and otherwise "".
+// Through returns a node's route to an engine if that is active, and no other does better. Otherwise it returns "".
 func (t Table) Through(node peer.ID, name string) peer.EngineID {
 	all := t[name]
 	for i := range all {
-		if r := &all[i]; r.Node.ID == node && r.Active && r.Works() {
-			return r.Engine
+		own := &all[i]
+		if own.Node.ID != node || !own.Active || !own.Reported() {
+			continue
+		}
+
+		// An engine that fails its probes everywhere may still serve its sessions.
+		best := &all[0]
+		isEqual := !best.Works() && best.Load.Health == own.Load.Health
+		if own.Works() || isEqual {
+			return own.Engine
 		}
 	}
 	return ""

@@ -82,8 +82,23 @@ func TestSessionLeavesItsRouteOnlyForABetterOne(t *testing.T) {
 func TestLoadIncludesTheOtherRunningNodes(t *testing.T) {
 	own := peer.EngineLoad{Name: "e", Sessions: 1, Documents: []string{"x", "y"}, Usage: peer.Usage{Work: peer.Work{Busy: 200, SessionCost: 7}}}
 	want := own
-	want.Sessions, want.Usage.Work = 6, peer.Work{Busy: 600, Queue: 100, SessionCost: 100}
+	want.Sessions, want.Usage.Work = 5, peer.Work{Busy: 600, Queue: 100, SessionCost: 100}
 	if got := tableOf("loaded", "loaded", "loaded failed").AddOthers("a", own); !reflect.DeepEqual(got, want) {
 		t.Errorf("AddOthers = %+v, want %+v", got, want)
+	}
+}
+
+func TestDoorTakesItsOwnRouteUnlessAnotherDoesBetter(t *testing.T) {
+	for _, tt := range []struct {
+		own, other string
+		takes      bool
+	}{
+		{"", "", true}, {"busy", "", true}, {"unhealthy", "unhealthy", true}, {"dead", "dead", true}, {"dead", "failed", true},
+		{"draining", "", false}, {"stopping", "", false}, {"unreported", "", false}, {"other-url", "", false},
+		{"unhealthy", "", false}, {"dead", "unhealthy", false},
+	} {
+		if takes := tableOf(tt.own, tt.other).Through("a", "e") == "a/e"; takes != tt.takes {
+			t.Errorf("%+v: the door takes its route: %t", tt, takes)
+		}
 	}
 }

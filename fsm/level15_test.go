@@ -19,10 +19,14 @@ func TestLevel15CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.now = r.f.View().At()
 	r.laterSettings(15)
 	r.failures("before")
+	direct := &PutWritingTask{Task: hourlyTask(), Writes: []string{WritesDirect}}
+	r.no(direct)
 
 	r.toLevel(15)
 
 	r.failures("after")
+	r.ok(direct)
+	r.no(&PutWritingTask{Task: hourlyTask(), Writes: []string{WritesDirect, "saved/*"}})
 	r.laterSettings(15)
 	r.snapshot("end.snapshot.gz")
 	if testkit.Updating() {

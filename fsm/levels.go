@@ -73,8 +73,9 @@ const (
 	LevelLocalRoles      = 14 // a local user has an own entry in sign_in.roles, which is removed with the user
 	LevelSteadyRuns      = 14 // starts extend leases, a late all-of is recorded, restarts keep own tasks, and any reload can spread
 
-	LevelFailures  = 15 // the failures of tasks are recorded apart from their history
-	LevelOwnRoutes = 15 // each door forwards its users to a shared engine itself
+	LevelFailures     = 15 // the failures of tasks are recorded apart from their history
+	LevelOwnRoutes    = 15 // each door forwards its users to a shared engine itself
+	LevelDirectWrites = 15 // a task can be one more writer in writable libraries
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

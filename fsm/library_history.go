@@ -192,8 +192,10 @@ func withLastConfirmed(retained, all []Version) []Version {
 
 // writesUndeclared reports whether a task may write files in a node's folders that it has not declared.
 func (t *tx) writesUndeclared(task string) bool {
-	row, files := get[*Task](t.txn, tableTasks, task), t.taskFiles(task)
-	return row != nil && row.Action != ActionHTTP && (files == nil || len(files.Writes) == 0)
+	row := get[*Task](t.txn, tableTasks, task)
+	files := t.taskFiles(task)
+	namesNoFiles := files == nil || len(files.Writes) == 0 || writesDirect(files.Writes)
+	return row != nil && row.Action != ActionHTTP && namesNoFiles
 }
 
 // unsuccessfulAttempts returns the attempts of some runs on a node that may write undeclared files and have not succeeded, or not yet.

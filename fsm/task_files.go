@@ -21,7 +21,7 @@ import (
 type TaskFiles struct {
 	Meta
 	Task   string
-	Writes []string // LIBRARY/PATTERN, sorted, or only WritesNothing; empty means the task's document
+	Writes []string // LIBRARY/PATTERN, sorted, or only WritesNothing or WritesDirect; empty means the task's document
 
 	Due       Stamp  // due time of the latest run that published files
 	Revision  uint64 // revision of that publication
@@ -46,11 +46,23 @@ const WritesNothing = "none"
 
 func writesNothing(writes []string) bool { return slices.Equal(writes, []string{WritesNothing}) }
 
+// WritesDirect is the only pattern of a task that is one more writer in writable libraries, for which nothing is held back or taken
+// back. It needs LevelDirectWrites.
+const WritesDirect = "direct"
+
+func writesDirect(writes []string) bool { return slices.Equal(writes, []string{WritesDirect}) }
+
+// IsDirect reports whether a task has WritesDirect.
+func (v View) IsDirect(task string) bool {
+	files := v.TaskFiles(task)
+	return files != nil && writesDirect(files.Writes)
+}
+
 // DeclaredFiles returns the files that a task declares, each as LIBRARY/PATTERN, with a further pattern for the files of each folder.
 // declares is false if the task does not say what it writes.
 func (v View) DeclaredFiles(task string) (patterns []string, declares bool) {
 	files := v.TaskFiles(task)
-	if files == nil || writesNothing(files.Writes) {
+	if files == nil || writesNothing(files.Writes) || writesDirect(files.Writes) {
 		return nil, files != nil
 	}
 	for _, w := range files.Writes {
@@ -86,7 +98,11 @@ const (
 
 // CheckWrites validates the file patterns that a task writes. It performs only the checks that do not depend on the state.
 func CheckWrites(k *Task, writes []string) error {
-	if err := checkWrites(k, writes); err != nil && !writesNothing(writes) {
+	if writesNothing(writes) || writesDirect(writes) {
+		return nil
+	}
+
+	if err := checkWrites(k, writes); err != nil {
 		return err
 	}
 	return nil
@@ -131,9 +147,14 @@ func (c *PutWritingTask) apply(t *tx) *Error {
 	if err := checkTask(&c.Task); err != nil {
 		return err
 	}
-	if writesNothing(c.Writes) && levelIn(t.txn) >= LevelTrees {
+
+	// Below their levels, these words are rejected as patterns.
+	isNothing := writesNothing(c.Writes) && levelIn(t.txn) >= LevelTrees
+	isDirect := writesDirect(c.Writes) && levelIn(t.txn) >= LevelDirectWrites
+	if isNothing || isDirect {
 		return t.putTask(&c.Task, c.If, c.Writes)
 	}
+
 	if err := checkWrites(&c.Task, c.Writes); err != nil {
 		return err
 	}

@@ -167,7 +167,8 @@ var plainPhrases = []string{
 	"it reloads no document, and needs no engine", "only a reload task can have a document or an engine",
 	"an address is for calls, and they need one", "a URL is required for an HTTP task, and not allowed for other tasks",
 	"a program is named as in the configuration of the nodes that offer it",
-	"an exec task needs a name that is listed under programs: in the nodes' usher.yaml, and other tasks cannot have one",
+	"a program's name consists of up to 63 of a-z, 0-9, '-' and '.', and begins and ends with a letter or digit; " +
+		"use the name under programs: in the nodes' usher.yaml",
 	"an interval is at least", "the interval must be at least",
 	"it can be continuous only once", "it can have only one continuous trigger",
 	"it needs a cron expression, and lasts", "it needs a cron expression and a duration of",

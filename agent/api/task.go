@@ -32,6 +32,7 @@ type TaskSpec struct {
 	Priority int       `json:"priority,omitempty"`  // 1 to 1000, the lowest goes first; default 100
 	Labels   []string  `json:"labels,omitempty"`
 	// Writes lists the library files that the task writes, as LIBRARY/PATTERN. The default is the document, if it is in a library.
+	// Instead of patterns, it may hold only "direct", for one more writer in writable libraries, or only "none".
 	Writes []string `json:"writes,omitempty"`
 }
 

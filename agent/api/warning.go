@@ -174,7 +174,7 @@ func WarningCodes() []string {
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,
 		WarnCertificateFailed, WarnEdgeUnreachable, WarnClusterHeld, WarnEngineFailing,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
-		WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites, WarnTaskSkipped,
+		WarnLibraryEmptied, WarnLibraryOldInput, WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites, WarnTaskSkipped,
 		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed, WarnGrantReach, WarnPublicOnly, WarnSingleRoute,
 	}
 }

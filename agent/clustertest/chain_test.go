@@ -61,6 +61,36 @@ func TestTaskChainReadsFilesOfEarlierTasks(t *testing.T) {
 	})
 }
 
+func TestChainAfterADirectTaskFindsItsInboxEmpty(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		read := make(chan string, 9)
+		w := newReloadCluster(t, 2, func(n *Node, q engine.ReloadRequest) error {
+			if q.Task == "report" {
+				read <- n.file("documents/in/0") + n.file("documents/ledger")
+				return nil
+			}
+			return errors.Join(n.write("ledger", "booked"), os.RemoveAll(filepath.Join(n.Config.Library.Dir, "documents", "in")))
+		})
+		w.makeWritable(0)
+		for i := range 25 {
+			testkit.OK(t, w.Node(1).write(fmt.Sprint("in/", i), "order"))
+		}
+		w.awaitFile("in/24", "order")
+
+		w.task("import", api.TaskSpec{Document: "a", Writes: []string{"direct"}})
+		w.task("report", api.TaskSpec{Document: "b", Triggers: []string{"after import"}, Spread: "at-once"})
+		if o := w.run("import"); o.State != "succeeded" || !strings.Contains(o.Output, "usher file restore documents/in --at") {
+			t.Fatalf("the run has %s with %q, %q; want a success that says how to restore the files", o.State, o.Error, o.Output)
+		}
+		for range 2 {
+			if got := <-read; got != "booked" {
+				t.Errorf("the dependent task read %q, want only the ledger", got)
+			}
+		}
+	})
+}
+
 func TestTaskChainStopsAtUnpublishedFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

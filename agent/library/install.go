@@ -284,16 +284,27 @@ func (r *replica) putNow(f *folder.Folder, put func([]folder.File) ([]folder.Fil
 	if len(batch) == 0 {
 		return
 	}
+
 	edits := slices.DeleteFunc(slices.Clone(batch), func(file folder.File) bool { return bringsOnlyTime(f, file) })
 	files, err := put(batch)
-	left, locked, size, explained := map[string]folder.File{}, map[string]bool{}, map[int]int{}, map[int]bool{}
+
+	left := map[string]folder.File{}
+	locked := map[string]bool{}
+	size := map[int]int{}       // by change: the number of its files that are left
+	explained := map[int]bool{} // by change: it waits for one of its files, so err is not about it
 	for _, file := range files {
-		left[file.Path], locked[file.Path] = file, file.Waits && f.Blocks(file, 0)
+		left[file.Path] = file
+		locked[file.Path] = file.Waits && f.Blocks(file, 0)
 		size[file.Change]++
-		explained[file.Change] = file.Change != 0 && (explained[file.Change] || file.Waits || file.Lacks || file.Held)
+
+		hasReason := file.Waits || file.Lacks || file.Held
+		if hasReason && file.Change != 0 {
+			explained[file.Change] = true
+		}
 	}
 	r.notifyChanged(edits, left)
 	r.noteStale(files)
+
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -306,24 +317,40 @@ func (r *replica) putNow(f *folder.Folder, put func([]folder.File) ([]folder.Fil
 		case !stays:
 			delete(r.missing, version.Path)
 			continue
-		case p == nil || p.Revision < version.Revision:
+		case p == nil || p.Revision < version.Revision: // The version comes from a run, and was not queued.
 			next := &pending{File: file, floor: max(file.Revision, 1) - 1}
 			next.replace(p, now)
-			p, r.missing[file.Path] = next, next
+			p = next
+			r.missing[file.Path] = next
 		}
-		p.Waits, p.Lacks, p.Held, p.locked = file.Waits, file.Lacks, file.Held, locked[file.Path]
-		p.fresh, p.retryAt, p.failed = false, time.Time{}, err != nil && !explained[file.Change] && !p.Waits && !p.Lacks
-		switch {
-		case p.failed && file.Change != 0 && size[file.Change] > 1:
-			p.retryAt = now.Add(failedPause)
-		case p.failed, p.Waits:
-			p.retryAt = now.Add(retryEvery)
-		case p.Lacks:
-			r.fetchMore()
-		}
+
+		p.Waits = file.Waits
+		p.Lacks = file.Lacks
+		p.Held = file.Held
+		p.locked = locked[file.Path]
+		p.fresh = false
+
+		isExplained := explained[file.Change] || p.Waits || p.Lacks
+		p.failed = err != nil && !isExplained
+		r.scheduleRetry(p, file.Change != 0 && size[file.Change] > 1, now)
 	}
+
 	if err != nil {
 		r.installErr = err
+	}
+}
+
+// scheduleRetry decides when a version that was not installed is tried again. isPart means that its change has other files. The caller
+// holds r.mu.
+func (r *replica) scheduleRetry(p *pending, isPart bool, now time.Time) {
+	p.retryAt = time.Time{}
+	switch {
+	case p.failed && isPart:
+		p.retryAt = now.Add(failedPause)
+	case p.failed, p.Waits:
+		p.retryAt = now.Add(retryEvery)
+	case p.Lacks: // The download ends the wait.
+		r.fetchMore()
 	}
 }
 

@@ -70,6 +70,7 @@ type Libraries struct {
 	mu       sync.Mutex
 	replicas map[uint64]*replica // by library ID
 	adopt    map[uint64]bool     // by library ID: an operator has confirmed that the refused folder may be used
+	turns    map[*Run]bool       // the runs that have passed awaitTurn, and whether each writes freely
 
 	memory sync.Mutex // held while Config.Memory is written
 	disks  map[uint64]folder.Disk
@@ -79,7 +80,7 @@ type Libraries struct {
 func Open(cfg Config) (*Libraries, error) {
 	l := &Libraries{
 		cfg: cfg, client: newClient(cfg.Dial), metrics: newMetrics(cfg.Registerer), openFolder: folder.Open,
-		replicas: map[uint64]*replica{}, disks: map[uint64]folder.Disk{}, adopt: map[uint64]bool{},
+		replicas: map[uint64]*replica{}, disks: map[uint64]folder.Disk{}, adopt: map[uint64]bool{}, turns: map[*Run]bool{},
 	}
 	b, err := os.ReadFile(cfg.Memory)
 	if errors.Is(err, fs.ErrNotExist) {

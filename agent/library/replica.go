@@ -67,6 +67,8 @@ type guardedState struct {
 	uploads        map[content.ID]time.Time // content that must not be swept, and since when: see protect
 	changes        changes
 	times          map[string]documentTimes // by case-folded name
+	events         map[string]event         // by the code of their warning
+	crowding       map[string]bool          // tasks whose runs have had to wait in awaitSpace
 
 	missing     map[string]*pending // versions that are not installed yet, by path
 	worthTrying bool                // missing has changed since the last attempt to install it
@@ -84,7 +86,7 @@ type loopState struct {
 	sweptAt    time.Time
 	triedAt    time.Time // when installDue last looked for changes to install
 
-	aside   tally // files that were set aside, as counted at asideAt
+	aside   []fsm.CarrierWarning // about the files that were set aside, as of asideAt
 	asideAt time.Time
 	foreign []string // see sweepForeign; sorted
 
@@ -110,7 +112,7 @@ func newReplica(l *Libraries, row *fsm.Library, dir string) *replica {
 		runs:     map[uint64]*runFiles{}, holdsLogs: row.Mode == fsm.ModeLogs, stale: map[string]bool{},
 		guardedState: guardedState{
 			appliedChanged: make(chan struct{}), uploads: map[content.ID]time.Time{}, missing: map[string]*pending{},
-			times: map[string]documentTimes{},
+			times: map[string]documentTimes{}, events: map[string]event{}, crowding: map[string]bool{},
 		},
 		loop: loopState{recheckUntil: map[uint64]time.Time{}},
 	}

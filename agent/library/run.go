@@ -27,6 +27,8 @@ type RunConfig struct {
 
 	// Program is set if the work is a program, which runs as the agent's user, and which must not be repeated once it has succeeded.
 	Program bool
+	// Direct is set if the task has fsm.WritesDirect.
+	Direct bool
 	// Patience is how long the run waits for declared files that are still being saved or fetched. It is at least publishTimeout.
 	Patience time.Duration
 
@@ -43,6 +45,7 @@ type Run struct {
 	offered   bool     // its output has been offered to the other replicas
 	succeeded bool     // its output, if it has any, is published
 	notes     []string // where the files are that were taken back
+	remarks   []string // what the output must say about the run's start
 }
 
 // runFiles is the part of a Run that concerns one library.
@@ -66,7 +69,8 @@ type runFiles struct {
 	open   []string               // see leaveOpenFiles
 	dirs   []fsm.FileChange       // the directory entries that the run publishes
 
-	keeping folder.Keeping // set when the run is undone
+	keeping folder.Keeping  // set when the run is undone
+	undone  folder.UndoList // set when the run is undone in a shared folder
 }
 
 // BeginRun waits until the folders have reached the revision at which the run was claimed, and saves a copy of each file that the
@@ -89,6 +93,16 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 			run.Close(false)
 		}
 	}()
+
+	for _, r := range all {
+		if err := run.awaitInput(ctx, r); err != nil {
+			return nil, err
+		}
+	}
+	if err := run.awaitTurn(ctx, all); err != nil {
+		return nil, err
+	}
+
 	writes := map[string][]string{}
 	for _, name := range cfg.Reads {
 		writes[name] = nil
@@ -119,7 +133,16 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 	if err := run.watch(ctx, all); err != nil {
 		return nil, err
 	}
-	if len(run.parts)+len(run.watched) == 0 {
+
+	for _, w := range run.watched {
+		w.r.noteOverlaps()
+	}
+	for _, r := range all {
+		run.reportInput(r)
+	}
+
+	if len(run.parts)+len(run.watched)+len(run.remarks) == 0 {
+		l.endTurn(run)
 		return nil, nil
 	}
 	return run, nil
@@ -174,18 +197,27 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 		return fmt.Errorf("%s has one writer, so a task cannot publish it: let the task write another file", writes[i])
 	}
 	p := &runFiles{r: r, f: f, task: run.cfg.Task, fence: run.cfg.Fence, writes: writes, taken: map[string]folder.File{}}
-	if err := p.awaitFiles(ctx, max(run.cfg.Patience, publishTimeout)); err != nil {
+	patience := max(run.cfg.Patience, publishTimeout)
+	if err := p.awaitSpace(ctx, patience); err != nil {
 		return err
 	}
+	if err := p.awaitFiles(ctx, patience); err != nil {
+		return err
+	}
+
 	run.parts = append(run.parts, p)
 	if len(writes) > 0 {
 		if err := f.BeginRun(p.fence, writes, run.cfg.Program); err != nil {
+			return err
+		}
+		if err := f.NoteTask(p.fence, p.task); err != nil {
 			return err
 		}
 		if err := p.keep(ctx); err != nil {
 			return err
 		}
 	}
+
 	before, err := f.Stats(ctx)
 	r.runsMu.Lock()
 	defer r.runsMu.Unlock()

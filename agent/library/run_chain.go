@@ -41,7 +41,12 @@ func patience(needed bool) time.Duration {
 
 // isUnrelated reports whether a task declares its output, and none of it is in this library.
 func (r *replica) isUnrelated(task string) bool {
-	writes := cmp.Or(r.libs.cfg.Node.View().TaskFiles(task), &fsm.TaskFiles{}).Writes
+	v := r.libs.cfg.Node.View()
+	if v.IsDirect(task) {
+		return !r.shared.Load()
+	}
+
+	writes := cmp.Or(v.TaskFiles(task), &fsm.TaskFiles{}).Writes
 	return len(writes) > 0 && !slices.ContainsFunc(writes, func(w string) bool { return strings.HasPrefix(w, r.name+"/") })
 }
 
@@ -57,15 +62,25 @@ type unpublished struct {
 	heldFor string // that run's task, unless it has declared the file
 	others  bool   // it is a delivery, which fails no run
 	unfit   string // why the file cannot be published, regardless of the library's limits
+
+	special     bool // it is a link or a special file, or the agent cannot examine it
+	reserved    bool // a run has declared it
+	blocked     bool // it cannot be published without a file whose name is invalid
+	unconfirmed bool // it waits for the confirmation of a mass deletion
+	interrupted bool // it is a deletion from a run that a crash has interrupted
 }
 
 // noteScan records the unpublished changes for Flush. began is when the scan started.
 func (w *watcher) noteScan(began time.Time) {
 	all := make(map[string]unpublished, len(w.seen))
+	asks := errors.As(w.r.watchProblem(), new(*GoneError))
 	for path, s := range w.seen {
+		to := w.seen[s.movedTo]
 		u := unpublished{
 			since: s.changedAt(), open: s.open, deleted: s.Gone, foreign: s.foreign, sending: w.busy[path] || w.batches == maxBatches,
 			unfit: s.withheld, waits: s.held || s.reserved, others: s.delivery,
+			reserved: s.reserved, blocked: s.blocked != "" || to != nil && to.badName, unconfirmed: asks && s.guarded,
+			interrupted: s.exempt != nil && s.exempt.recovered,
 		}
 		if s.held {
 			u.heldFor = s.heldFor
@@ -81,7 +96,7 @@ func (w *watcher) noteScan(began time.Time) {
 	}
 	for path, since := range w.skipped {
 		if !w.r.hasOneWriter(path) {
-			all[path] = unpublished{since: since, unfit: "it is not an ordinary file or directory that the agent's user can read"}
+			all[path] = unpublished{since: since, special: true, unfit: "it is not an ordinary file or directory that the agent's user can read"}
 		}
 	}
 	w.r.mu.Lock()
@@ -95,47 +110,66 @@ type watchedFolder struct {
 	f        *folder.Folder
 	window   *runWindow
 	complete uint64 // the result of Folder.Complete when the run began
+
+	exemption *exemption // nil unless the run's deletions need no confirmation
 }
 
-// declares reports whether the run's task lists the files that it writes. The document of a reload is in Writes even if it does not.
+// declares reports whether the run's task says how it writes. The document of a reload is in Writes even if it does not.
 func (run *Run) declares() bool {
 	declared := cmp.Or(run.libs.cfg.Node.View().TaskFiles(run.cfg.Task), &fsm.TaskFiles{}).Writes
-	return len(declared) > 0 || len(run.cfg.Writes) > 0 && len(run.cfg.Reads) == 0
+	hasPatterns := len(run.cfg.Writes) > 0 && len(run.cfg.Reads) == 0
+	return run.cfg.Direct || len(declared) > 0 || hasPatterns
 }
 
-// watch notes the shared folders whose watchers can publish what the run writes. Unless the run declares its files, it makes them hold
+// watch notes the shared folders whose watchers can publish what the run writes. Unless the run says how it writes, it makes them hold
 // back the changes from now on.
 func (run *Run) watch(ctx context.Context, all []*replica) error {
+	cfg := run.cfg
+	isFree := run.writesFreely()
+	hasWindow := cfg.Direct || !run.declares()
 	for _, r := range all {
 		f := r.folder.Load()
-		if appData := run.libs.cfg.AppData; appData != nil && appData() == r.name { // What changes there is never a run's output.
+		isStopped := r.problem() != "" && r.synced.Load() != f
+		if f == nil || !r.shared.Load() || isStopped {
 			continue
 		}
-		if f == nil || !r.shared.Load() || r.problem() != "" && r.synced.Load() != f {
+		if run.libs.isAppData(r) { // What changes there is never a run's output.
 			continue
 		}
-		declares := run.declares()
+
 		// A change that no scan has seen yet would count as the run's.
-		for asked := time.Now(); !declares && !r.scannedAfter(asked) && time.Since(asked) < publishTimeout; {
+		asked := time.Now()
+		for hasWindow && !r.scannedAfter(asked) && time.Since(asked) < publishTimeout {
 			if err := poll(ctx, asked); err != nil {
 				return err
 			}
 		}
-		w := watchedFolder{r, f, &runWindow{began: time.Now(), task: run.cfg.Task, program: run.cfg.Program}, f.Complete()}
-		if run.watched = append(run.watched, w); !declares {
+
+		window := &runWindow{began: time.Now(), task: cfg.Task, program: cfg.Program, direct: cfg.Direct, free: isFree}
+		w := watchedFolder{r: r, f: f, window: window, complete: f.Complete()}
+		if isFree && r.scannedAfter(asked) { // Without that scan, earlier deletions would become exempt too.
+			w.exempt(cfg)
+		}
+		run.watched = append(run.watched, w)
+
+		if hasWindow {
 			r.mu.Lock()
-			r.changes.windows = append(r.changes.windows, w.window)
+			r.changes.windows = append(r.changes.windows, window)
 			r.mu.Unlock()
 		}
 	}
 	return nil
 }
 
-// unwatch lets the watchers publish the changes that they hold back for the run.
+// unwatch lets the watchers publish the changes that they hold back for the run, and makes later deletions need confirmation again.
 func (run *Run) unwatch() {
 	for _, w := range run.watched {
 		w.r.mu.Lock()
 		w.r.changes.windows = slices.DeleteFunc(w.r.changes.windows, func(other *runWindow) bool { return other == w.window })
+		if w.exemption != nil && w.exemption.ended.IsZero() { // Flush was not called.
+			w.exemption.ended = time.Now()
+			w.r.requestScan()
+		}
 		w.r.mu.Unlock()
 	}
 }
@@ -152,30 +186,106 @@ func (r *replica) scannedAfter(at time.Time) bool {
 
 // Flush waits until the undeclared changes that were made to this node's shared folders during the run are published. Call it when
 // the work has ended. If the work has succeeded and the task declares no files, it fails unless they are published. note names the files
-// that it did not wait for. The undeclared changes of a program, and those to libraries that are not writable, are an error only if the
-// task has dependents and declares no files.
+// that it did not wait for. The changes of a direct run or a program, and those to libraries that are not writable, are an error only if
+// the task has dependents and declares no files.
 func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note string, err error) {
 	defer run.unwatch()
-	ended, strict := time.Now(), succeeded && !run.declares()
+	run.endWork(ctx, hasDependents)
+
+	flush := run.flushHeld
+	if run.cfg.Direct {
+		flush = run.flushAll
+	}
+	notes, err := flush(ctx, succeeded, hasDependents)
+	if err == nil {
+		var more []string
+		more, err = run.checkParts(ctx, succeeded, hasDependents)
+		notes = append(notes, more...)
+	}
+
+	remarks := slices.Clone(run.remarks)
+	for _, w := range run.watched {
+		if w.exemption == nil {
+			continue
+		}
+		if text := w.r.massDeletion(run.cfg.Task, run.cfg.Fence); text != "" {
+			remarks = append(remarks, "library "+w.r.name+": "+text)
+		}
+	}
+	return strings.Join(append(remarks, notes...), "\n"), err
+}
+
+// endWork tells the watchers that the run's work has ended.
+func (run *Run) endWork(ctx context.Context, hasDependents bool) {
+	for _, w := range run.watched {
+		if w.window.free {
+			w.awaitSending(ctx)
+		}
+	}
+
+	ended := time.Now()
 	for _, w := range run.watched {
 		w.r.mu.Lock()
-		w.window.ended, w.window.chained = ended, hasDependents
+		w.window.ended = ended
+		w.window.chained = hasDependents
+		if w.exemption != nil {
+			w.exemption.ended = ended
+		}
 		w.r.mu.Unlock()
 	}
-	var notes []string
+}
+
+// awaitSending waits for the publications in progress whose files have changed again since they were copied. No scan shows the deletion
+// of a new file before its publication has ended, so the run would end without it, and the next one would consume the file again.
+func (w watchedFolder) awaitSending(ctx context.Context) {
+	sending := func() []string {
+		w.r.mu.Lock()
+		defer w.r.mu.Unlock()
+		return w.r.changes.sending
+	}
+
+	// A direct run waits for all publications anyway, and so need not find out which files were edited again.
+	awaited := map[string]bool{}
+	for _, path := range sending() {
+		awaited[path] = w.window.direct || w.f.IsGone(path)
+	}
+
+	for began := time.Now(); time.Since(began) < maxChainWait; {
+		still := map[string]bool{}
+		for _, path := range sending() {
+			if awaited[path] {
+				still[path] = true
+			}
+		}
+		if len(still) == 0 || poll(ctx, began) != nil {
+			return
+		}
+		awaited = still
+	}
+}
+
+// flushHeld is the part of Flush that concerns the shared folders of any other run.
+func (run *Run) flushHeld(ctx context.Context, succeeded, hasDependents bool) (notes []string, _ error) {
+	strict := succeeded && !run.declares()
 	for _, w := range run.watched {
 		left, err := w.flush(ctx, run.cfg, strict)
 		switch {
 		case !strict || err == nil:
 		case hasDependents || !run.cfg.Program:
-			return "", run.final(fmt.Errorf("library %s: %w", w.r.name, err))
+			return nil, run.final(fmt.Errorf("library %s: %w", w.r.name, err))
 		default:
 			notes = append(notes, "library "+w.r.name+": "+err.Error())
 		}
+
 		if left.files > 0 && succeeded && !w.r.isUnrelated(run.cfg.Task) {
 			notes = append(notes, "library "+w.r.name+": "+left.text("not published"))
 		}
 	}
+	return notes, nil
+}
+
+// checkParts is the part of Flush that concerns declared files, and libraries that are not writable.
+func (run *Run) checkParts(ctx context.Context, succeeded, hasDependents bool) (notes []string, _ error) {
 	for _, p := range run.parts {
 		if succeeded {
 			notes = append(notes, p.leaveOpenFiles()...)
@@ -184,12 +294,12 @@ func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note 
 			continue
 		}
 		if err := p.checkUnchanged(ctx); err != nil && hasDependents && !run.declares() {
-			return "", run.final(fmt.Errorf("library %s: %w", p.r.name, err))
+			return nil, run.final(fmt.Errorf("library %s: %w", p.r.name, err))
 		} else if err != nil {
 			notes = append(notes, "library "+p.r.name+": "+err.Error())
 		}
 	}
-	return strings.Join(notes, "\n"), nil
+	return notes, nil
 }
 
 // leaveOpenFiles leaves to the watcher the declared files in a shared folder that are still open for writing, such as a person's upload,
@@ -259,7 +369,11 @@ func (w watchedFolder) madeDuring(cfg RunConfig, strict bool) (out map[string]un
 			continue
 		}
 		inherited := u.deleted && (noted || cfg.failedBefore(n.Self, fsm.StampOf(now.Add(-time.Since(u.since)))))
-		if inherits = inherits || inherited; !u.since.Before(w.window.began) || strict && inherited {
+		inherits = inherits || inherited
+
+		// The retry of a crashed importer must not end before its earlier deletions are published, even if it fails.
+		isOwn := !u.since.Before(w.window.began) || u.interrupted && w.window.free
+		if isOwn || strict && inherited {
 			out[path] = u
 		}
 	}
@@ -313,17 +427,27 @@ func review(awaited, now map[string]unpublished, left *tally, strict bool, waite
 	return s
 }
 
-// flush is Flush for one folder. If strict is set, the run must not succeed without its changes.
-func (w watchedFolder) flush(ctx context.Context, cfg RunConfig, strict bool) (left tally, err error) {
+// awaitScan waits for a whole scan that has begun after the end of the run's work.
+func (w watchedFolder) awaitScan(ctx context.Context, limit time.Duration) error {
 	ended := w.window.ended
 	for !w.r.scannedAfter(ended) && w.r.shared.Load() {
-		if time.Since(ended) >= patience(strict) {
-			return left, fmt.Errorf("the folder was not scanned after %s; see usher library status %s on this node", patience(strict), w.r.name)
+		if time.Since(ended) >= limit {
+			return fmt.Errorf("the folder was not scanned after %s; see usher library status %s on this node", limit, w.r.name)
 		}
 		if err := poll(ctx, ended); err != nil {
-			return left, err
+			return err
 		}
 	}
+	return nil
+}
+
+// flush is flushHeld for one folder. If strict is set, the run must not succeed without its changes.
+func (w watchedFolder) flush(ctx context.Context, cfg RunConfig, strict bool) (left tally, err error) {
+	if err := w.awaitScan(ctx, patience(strict)); err != nil {
+		return left, err
+	}
+
+	ended := w.window.ended
 	made, heldBack := w.madeDuring(cfg, strict)
 	defer func() {
 		if heldBack {
@@ -342,7 +466,7 @@ func (w watchedFolder) flush(ctx context.Context, cfg RunConfig, strict bool) (l
 			heldBack = true
 			w.r.noteGoneDuring(cfg.Task, strict)
 		}
-		const advice = "; correct that, add it to the library's --ignore, or declare the task's files with --writes, or --writes none"
+		const advice = "; correct that, add it to the library's --ignore, or say how the task writes with --writes"
 		switch {
 		case s.unfit.files > 0:
 			return left, unfitError{errors.New(s.unfit.text("not published") + advice)}
@@ -351,7 +475,10 @@ func (w watchedFolder) flush(ctx context.Context, cfg RunConfig, strict bool) (l
 		case putBack:
 			return left, unfitError{errors.New("an operator has put back files that were deleted or changed during the run")}
 		case len(awaited) == 0:
-			return left, w.checkConflicts(made)
+			if lost := w.conflicts(made); len(lost) > 0 {
+				return left, errors.New(conflictText(lost[0]))
+			}
+			return left, nil
 		case time.Since(progress) < patience(strict):
 		case s.deletes && gone != nil:
 			return left, &GoneError{Gone: gone.Gone, Files: gone.Files, Others: gone.Others, advises: true}
@@ -366,9 +493,9 @@ func (w watchedFolder) flush(ctx context.Context, cfg RunConfig, strict bool) (l
 	return left, nil
 }
 
-// checkConflicts fails if a file that was changed during the run has lost against another node's change. Logs do not count, because
+// conflicts returns the files that were changed during the run and have lost against another node's change. Logs do not count, because
 // an app may append to the same one on every node. made holds the changes that were unpublished when the work ended.
-func (w watchedFolder) checkConflicts(made map[string]unpublished) error {
+func (w watchedFolder) conflicts(made map[string]unpublished) (paths []string) {
 	all, _ := w.f.Aside() //nolint:errcheck // Status reports it
 	v, began := w.r.libs.cfg.Node.View(), w.r.libs.cfg.Node.Now().Add(-time.Since(w.window.began)).Truncate(time.Second)
 	for _, a := range all {
@@ -380,10 +507,14 @@ func (w watchedFolder) checkConflicts(made map[string]unpublished) error {
 			lost = fileOf(row).Revision > w.complete && fileOf(row).From != w.r.diskNumber()
 		}
 		if lost {
-			return fmt.Errorf("%q was set aside, because another node changed it at the same time", a.Path)
+			paths = append(paths, a.Path)
 		}
 	}
-	return nil
+	return paths
+}
+
+func conflictText(path string) string {
+	return fmt.Sprintf("%q was set aside, because another node changed it at the same time", path)
 }
 
 // awaitEarlier waits until the files that the nodes of earlier runs published during those runs are installed here.

@@ -43,7 +43,7 @@ func TestRunWaitsForTheFilesOfEarlierRuns(t *testing.T) {
 		"it arrives late":           {true, 1, false, 2 * time.Minute, "new", 3 * time.Minute},
 		"an earlier attempt's":      {true, 1, true, 2 * time.Minute, "new", 3 * time.Minute},
 		"it never arrives":          {true, 1, false, time.Hour, "documents/a.qvd, which changed during task load, is out of date", 7 * time.Minute},
-		"another node published it": {true, 2, false, time.Hour, "", time.Second},
+		"another node published it": {true, 2, false, time.Hour, "", time.Minute},
 		"an unrelated library":      {true, 1, false, time.Hour, "", time.Minute},
 		"not a chain, briefly late": {false, 1, false, 10 * time.Second, "new", time.Minute},
 		"not a chain, never":        {false, 1, false, time.Hour, "", time.Minute},

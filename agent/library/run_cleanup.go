@@ -57,7 +57,7 @@ func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 	if err != nil {
 		return err
 	}
-	there := listing.Files
+	there := maps.Clone(listing.Files)
 	v := p.r.libs.cfg.Node.View()
 	p.kept = map[string]folder.File{}
 	var wrote []string
@@ -104,6 +104,7 @@ func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 	}
 	p.keeping = p.f.NewKeeping()
 	p.keepSuperseded()
+	p.listUndone(paths, listing.Files)
 	return p.finish(p.takeBack(wrote), paths, last)
 }
 

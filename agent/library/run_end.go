@@ -18,6 +18,7 @@ import (
 // Close ends the run and reverts the files that it changed but did not publish. If later is set, the files stay as they are until
 // the folder is next opened. The note says where the reverted files are kept.
 func (run *Run) Close(later bool) (note string) {
+	defer run.libs.endTurn(run)
 	if !later {
 		run.unwatch()
 		run.end(0)
@@ -93,10 +94,12 @@ func (p *runFiles) undo(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	wrote, strays, _, err := p.changed(ctx)
+	wrote, strays, now, err := p.changed(ctx)
 	if err != nil {
 		return err
 	}
+
+	p.listUndone(slices.Concat(wrote, entries), now.Files)
 	return p.finish(p.withEarlierTimes(p.takeBack(wrote)), slices.Concat(wrote, strays, entries), p.r.shared.Load())
 }
 
@@ -106,24 +109,18 @@ func (p *runFiles) takeBack(output []string) putFunc {
 	return func(files []folder.File) ([]folder.File, error) {
 		for i := range files {
 			_, isOutput := slices.BinarySearch(output, files[i].Path)
-			files[i].KeepIn = p.placeFor(files[i].Path, isOutput)
+			files[i].KeepIn = p.placeFor(isOutput)
 		}
 		return p.putOver(files)
 	}
 }
 
 // placeFor returns the directory that keeps a file which is taken back.
-func (p *runFiles) placeFor(path string, isOutput bool) string {
-	_, ofOther := p.f.OfOtherOwner(path)
-	switch {
-	case !isOutput:
-		return p.keeping.Aside
-	case !p.r.shared.Load():
+func (p *runFiles) placeFor(isOutput bool) string {
+	if isOutput && !p.r.shared.Load() { // Only there is the file certainly the run's.
 		return p.keeping.Undone
-	case ofOther && p.origins != nil: // A program creates no such files, so they cannot pile up.
-		return p.keeping.Aside
 	}
-	return p.keeping.Shared
+	return p.keeping.Aside
 }
 
 // keptNote names the places of the files that were taken back.
@@ -131,13 +128,18 @@ func (p *runFiles) keptNote() (notes []string) {
 	if p.keeping == (folder.Keeping{}) {
 		return nil
 	}
+
 	n := p.r.libs.cfg.Node
-	begin := fmt.Sprintf("library %s: files were taken back, and %s", p.r.name, nameOf(n.View(), n.Self))
+	node := nameOf(n.View(), n.Self)
+	if len(p.undone.Changes) > 0 {
+		heading := fmt.Sprintf("%s, so these changes were undone, whoever made them; %s has set the files and this list aside in %s",
+			failureText(p.undone), node, p.f.Place(p.keeping.Aside))
+		return []string{listed(p.r.name, append([]string{heading}, p.undone.Changes...))}
+	}
+
+	begin := fmt.Sprintf("library %s: files were taken back, and %s", p.r.name, node)
 	if dir := p.f.Place(p.keeping.Undone); dir != "" {
 		notes = append(notes, begin+" keeps them for a week, as far as space allows, in "+dir)
-	}
-	if dir := p.f.Place(p.keeping.Shared); dir != "" {
-		notes = append(notes, begin+" has set them aside, as far as space allows, in "+dir)
 	}
 	if dir := p.f.Place(p.keeping.Aside); dir != "" {
 		notes = append(notes, begin+" has set them aside in "+dir)

@@ -136,32 +136,6 @@ func TestFileThatAProgramEditsIsItsOutputDespiteItsOwner(t *testing.T) {
 	})
 }
 
-func TestFailedOutputInAWritableLibraryHasALimitOfSpace(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1)
-		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 1, Least: 1})
-		a := c.machine(1)
-		a.space = func(string) (int64, int64, error) { return 4 << 20, 0, nil }
-		a.start(c)
-		c.awaitReplicas(1)
-		sleepAndSettle(time.Minute)
-		large := strings.Repeat("x", 1<<20)
-		a.write(".usher/aside/1999-01-01T00.00.00Z000000/out/conflict", large)
-		saveAsPerson(t, a.dir, "out/edited", "old")
-		run := a.beginProgram("documents/out/*")
-		a.write("out/export", large)
-		a.write("out/small", "the only copy")
-		saveAsPerson(t, a.dir, "out/edited", large)
-		run.Close(false)
-		sleepAndSettle(time.Minute)
-		for name, want := range map[string]int{"export": 0, "small": 1, "edited": 1, "conflict": 1} {
-			if kept, _ := filepath.Glob(a.at(".usher/aside/*/out/" + name)); len(kept) != want {
-				t.Errorf("%s is kept as %q, want %d copies", name, kept, want)
-			}
-		}
-	})
-}
-
 func TestFileThatAProgramMovesIsItsOutputDespiteItsOwner(t *testing.T) {
 	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
 		saveAsPerson(t, a.dir, "in/order.csv", "order")

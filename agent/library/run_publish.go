@@ -57,12 +57,14 @@ func (run *Run) final(err error) error {
 	return err
 }
 
-// Declares reports whether the run publishes the file with this absolute path, which must have no symbolic links.
-func (run *Run) Declares(name string) bool {
+// NeedsComplete reports whether the run publishes the file with this absolute path, and the file is useless if it is cut short. That
+// excludes logs, which every child of a program inherits. The path must have no symbolic links.
+func (run *Run) NeedsComplete(name string) bool {
 	return slices.ContainsFunc(run.parts, func(p *runFiles) bool {
 		dir, err := filepath.EvalSymlinks(p.f.Dir())
 		path, inside := strings.CutPrefix(filepath.ToSlash(name), filepath.ToSlash(dir)+"/")
-		return err == nil && inside && p.mayWrite(path) && !Ignores(p.ignored(), path)
+		isDeclared := err == nil && inside && p.mayWrite(path)
+		return isDeclared && !Ignores(p.ignored(), path) && !folder.IsLog(path)
 	})
 }
 

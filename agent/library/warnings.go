@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -79,18 +80,65 @@ func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 	if behind.why != "" {
 		out = append(out, fsm.CarrierWarning{Code: api.WarnLibraryBehind, Text: behind.text("out of date")})
 	}
+
 	if now.Sub(r.loop.asideAt) >= retryEvery {
-		all, err := f.Aside()
-		if err != nil {
-			r.log.Debug().Err(err).Msg("cannot list all files that were set aside")
-		}
-		r.loop.aside, r.loop.asideAt = tally{}, now
-		for _, a := range all {
-			r.loop.aside.add(a.Path, "")
-		}
+		r.loop.aside = r.asideWarnings(f)
+		r.loop.asideAt = now
 	}
-	if r.loop.aside.files > 0 {
-		out = append(out, fsm.CarrierWarning{Code: api.WarnLibrarySetAside, Text: r.loop.aside.text("set aside")})
+	return slices.Concat(out, r.loop.aside, r.eventWarnings(now))
+}
+
+// asideWarnings returns the warnings about the files that were set aside, and about the runs that were undone.
+func (r *replica) asideWarnings(f *folder.Folder) (out []fsm.CarrierWarning) {
+	all, err := f.Aside()
+	if err != nil {
+		r.log.Debug().Err(err).Msg("cannot list all files that were set aside")
+	}
+	var files tally
+	for _, a := range all {
+		files.add(a.Path, "")
+	}
+
+	var texts []string
+	if files.files > 0 {
+		texts = append(texts, files.text("set aside"))
+	}
+	if text := undoneWarning(f); text != "" {
+		texts = append(texts, text)
+	}
+	if len(texts) > 0 {
+		out = append(out, fsm.CarrierWarning{Code: api.WarnLibrarySetAside, Text: strings.Join(texts, "; ")})
+	}
+
+	if text := r.spaceWarning(f); text != "" {
+		out = append(out, fsm.CarrierWarning{Code: api.WarnLibrarySetAside, Text: text})
+	}
+	return out
+}
+
+// event is something that has happened to a run, and that a warning reports for eventLife.
+type event struct {
+	text string
+	at   time.Time
+}
+
+const eventLife = 24 * time.Hour
+
+// noteEvent replaces the event with a warning's code.
+func (r *replica) noteEvent(code, text string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.events[code] = event{text, time.Now()}
+	r.notify()
+}
+
+func (r *replica) eventWarnings(now time.Time) (out []fsm.CarrierWarning) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, code := range slices.Sorted(maps.Keys(r.events)) {
+		if e := r.events[code]; now.Sub(e.at) < eventLife {
+			out = append(out, fsm.CarrierWarning{Code: code, Text: e.text})
+		}
 	}
 	return out
 }

@@ -102,6 +102,9 @@ type pendingChange struct {
 
 	journal      folder.Stat // of a database whose journal has changes
 	journalSince time.Time   // when a scan first found the journal in that state
+	flushed      bool        // a run waits for the database, so it is published together with its write-ahead log
+
+	exempt *exemption // for a deletion, the run during which it was made, if it therefore needs no confirmation
 
 	wasted waste
 	membership
@@ -196,6 +199,7 @@ func (r *replica) watch(ctx context.Context) {
 func newWatcher(ctx context.Context, r *replica, f *folder.Folder) *watcher {
 	w := &watcher{r: r, f: f, seen: map[string]*pendingChange{}, sent: make(chan batch, maxBatches), busy: map[string]bool{}}
 	w.ctx, w.cancel = context.WithCancel(ctx)
+	w.recoverExemptions()
 	return w
 }
 
@@ -286,11 +290,16 @@ func (w *watcher) scan(whole bool) ([][]*pendingChange, error) {
 	w.markProcesses(now)
 	w.markLogs()
 	w.markJournaled(journaled, now)
+
+	var wholeBegan time.Time
 	if scan.Whole {
-		w.markRuns(began, now)
-	} else {
-		w.markRuns(time.Time{}, now)
+		wholeBegan = began
 	}
+	w.markRuns(wholeBegan, now)
+	for _, e := range w.markExempt(wholeBegan) {
+		w.endExemption(e)
+	}
+
 	w.rejectOvertaken(w.r.libs.cfg.Node.View(), before)
 	skipped := map[string]time.Time{}
 	for path := range scan.Skipped {
@@ -399,6 +408,8 @@ func (s *pendingChange) lasted(now time.Time, writers func(path string) folder.W
 	switch {
 	case s.withheld != "", s.held, s.blocked != "", s.rejected, s.tries == 0 && now.Before(s.wasted.until):
 		return false
+	case s.flushed:
+		return true
 	case s.document != "" && !s.Gone:
 		return s.paused(now, writers(s.Path))
 	case s.Gone:

@@ -126,7 +126,7 @@ func (w *watcher) settle(b batch) {
 			s.tries++
 		// Count the deletion toward manyGone, so that deleting files one at a time needs confirmation too, unless a new file
 		// has taken its place.
-		case b.err == nil && s.Gone && !s.survives && !s.byProcess && !s.idle && !w.r.isConfirmed(s.Path):
+		case b.err == nil && s.Gone && !s.survives && !s.isExempt() && !s.idle && !w.r.isConfirmed(s.Path):
 			if added[s.group]--; added[s.group] < 0 {
 				w.deleted = append(w.deleted, now)
 			}

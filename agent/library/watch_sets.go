@@ -32,6 +32,8 @@ type runWindow struct {
 	closed       time.Time // when a whole scan had found all of the run's changes
 	task         string
 	program      bool // see RunConfig.Program
+	direct       bool // see RunConfig.Direct; nothing is held back for the run
+	free         bool // see Run.writesFreely
 	chained      bool // other tasks depend on the run
 	putBack      bool // an operator has undone changes that were made during the run
 }
@@ -109,31 +111,35 @@ func (w *watcher) markRuns(whole, now time.Time) {
 	defer r.runsMu.RUnlock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	var holding []*runWindow // the runs for which changes are held back
 	for _, run := range r.changes.windows {
 		if run.closed.IsZero() && !run.ended.IsZero() && whole.After(run.ended) {
 			run.closed = now
 		}
+		if !run.direct {
+			holding = append(holding, run)
+		}
 	}
+
 	var deliveries []*pendingChange // those that may be part of a data set
 	for path, s := range w.seen {
-		s.reserved, s.held, s.foreign = r.isReserved(path), false, false
-		i := slices.IndexFunc(r.changes.windows, func(run *runWindow) bool { return run.includes(s.since) })
-		byEngine := func(run *runWindow) bool { return run.includes(s.since) && !run.program }
-		if i >= 0 && s.run.IsZero() && s.isNew() && !slices.ContainsFunc(r.changes.windows, byEngine) {
-			_, s.delivery = w.f.OfOtherOwner(path)
-		}
+		// Each scan decides anew whether a change waits.
+		s.reserved = r.isReserved(path)
+		s.held = false
+		s.foreign = false
+
 		// A run that is about to overwrite a file cannot begin until that is published.
 		isAwaited := slices.ContainsFunc(r.changes.starting, func(p *runFiles) bool { return p.mayWrite(path) })
-		if s.isAlone() || s.delivery || isAwaited {
-			s.run = time.Time{}
-		} else if i >= 0 && s.run.IsZero() {
-			s.run = r.changes.windows[i].began
-		}
-		if s.mayReplace() && !isAwaited && !r.isWritten(path, nil) { // A declared run can put back only what is published.
+		w.assignRun(s, holding, isAwaited)
+
+		// A declared run can put back only what is published, so a delivery to its paths never waits.
+		if s.mayReplace() && !isAwaited && !r.isWritten(path, nil) {
 			deliveries = append(deliveries, s)
 		}
 	}
-	holdReplacements(deliveries, w.seen, r.changes.windows, now)
+	holdReplacements(deliveries, w.seen, holding, now)
+
 	byDir := map[string][]*pendingChange{}
 	for path, s := range w.seen {
 		if !s.run.IsZero() {
@@ -142,6 +148,25 @@ func (w *watcher) markRuns(whole, now time.Time) {
 	}
 	for _, all := range byDir {
 		holdForRuns(all, r.changes.windows, now)
+	}
+}
+
+// assignRun records during which run a change was made, unless it must not wait for that run.
+func (w *watcher) assignRun(s *pendingChange, windows []*runWindow, isAwaited bool) {
+	first := slices.IndexFunc(windows, func(run *runWindow) bool { return run.includes(s.since) })
+	isUnassigned := first >= 0 && s.run.IsZero()
+
+	// An engine may run as any user, so a file's owner means nothing during a reload.
+	duringReload := slices.ContainsFunc(windows, func(run *runWindow) bool { return run.includes(s.since) && !run.program })
+	if isUnassigned && s.isNew() && !duringReload {
+		_, s.delivery = w.f.OfOtherOwner(s.Path)
+	}
+
+	switch {
+	case s.isAlone(), s.delivery, isAwaited:
+		s.run = time.Time{}
+	case isUnassigned:
+		s.run = windows[first].began
 	}
 }
 
@@ -163,26 +188,42 @@ func (s *pendingChange) replacedUntil() time.Time {
 // holdReplacements keeps a data set whole if a person replaces it during a run. A deletion has no owner, so it waits for the run. The
 // deliveries of the same kind and about the same time must then wait with it, or other nodes would have both sets.
 func holdReplacements(deliveries []*pendingChange, seen map[string]*pendingChange, windows []*runWindow, now time.Time) {
-	type activity struct{ delivered, replacedUntil, run time.Time }
+	type activity struct {
+		delivered     time.Time // when the latest delivery was seen
+		replacedUntil time.Time // the latest of its changes' replacedUntil
+		run           time.Time // the run of that change
+	}
+
 	kinds := map[string]*activity{}
 	for _, s := range deliveries {
 		kind := cmp.Or(kinds[kindOf(s.Path)], &activity{})
-		kinds[kindOf(s.Path)], kind.delivered = kind, later(kind.delivered, s.since)
+		kind.delivered = later(kind.delivered, s.since)
+		kinds[kindOf(s.Path)] = kind
 	}
+
 	for path, s := range seen {
-		if kind := kinds[kindOf(path)]; kind != nil && s.replacedUntil().After(kind.replacedUntil) {
-			kind.replacedUntil, kind.run = s.replacedUntil(), s.run
+		kind := kinds[kindOf(path)]
+		if kind != nil && s.replacedUntil().After(kind.replacedUntil) {
+			kind.replacedUntil = s.replacedUntil()
+			kind.run = s.run
 		}
 	}
+
 	working := slices.IndexFunc(windows, func(run *runWindow) bool { return run.ended.IsZero() })
 	for _, s := range deliveries {
 		kind := kinds[kindOf(s.Path)]
 		deletionsMayFollow := now.Sub(kind.delivered) < stableDeleted && now.Sub(s.first) < maxDeliveryWait
 		switch {
+		// It has come with a deletion, so it belongs to the same run from now on.
 		case s.first.Before(kind.replacedUntil):
-			s.delivery, s.replaces, s.run = false, true, kind.run
+			s.delivery = false
+			s.replaces = true
+			s.run = kind.run
+		// The person may copy the new files first, and delete the old ones afterward.
 		case working >= 0 && deletionsMayFollow:
-			s.held, s.heldAt, s.heldFor = true, now, windows[working].task
+			s.held = true
+			s.heldAt = now
+			s.heldFor = windows[working].task
 		}
 	}
 }
@@ -203,6 +244,8 @@ func holdForRuns(all []*pendingChange, windows []*runWindow, now time.Time) {
 		during := func(s *pendingChange) bool { return !s.since.Before(run.began) && !s.since.After(run.closed) }
 		switch {
 		case last.Before(run.began):
+		// Nothing waits for a direct run. Once it has ended, its changes must get past the runs that are still working.
+		case run.direct && run.closed.IsZero():
 		case run.closed.IsZero():
 			working = run
 		// Any change during the run may be its output. If a file has changed before and after the run, only a chain must be sure.

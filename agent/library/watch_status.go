@@ -85,6 +85,8 @@ type changes struct {
 	windows  []*runWindow // runs that may write undeclared files, the oldest first
 	starting []*runFiles  // runs that wait for the publication of files that they will overwrite
 
+	exemptions []*exemption
+
 	documents map[string]Activity // by case-folded name
 
 	byPath  map[string]unpublished // replaced by each scan, and never modified
@@ -141,6 +143,9 @@ func (r *replica) noteGoneDuring(task string, waits bool) {
 	c.goneDuring[task] = waits
 }
 
+// isExempt reports whether a deletion needs no confirmation, because it was made while an app or a run could be expected to delete files.
+func (s *pendingChange) isExempt() bool { return s.byProcess || s.exempt != nil }
+
 // noteChanges updates r.changes after a scan and returns due without the replacements that need confirmation. rest is the number of
 // unchanged files, and deleted the number of recently published deletions.
 func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]*pendingChange, deleted int) [][]*pendingChange {
@@ -151,11 +156,12 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 	c.pending, c.lost, c.replacing = nil, nil, nil
 	for path, s := range seen {
 		// Scans count only unchanged files as remaining. Those that a run or an app deletes remain too, because they need no confirmation.
-		if (!s.Gone || s.reserved || s.byProcess) && !s.badName && !folder.IsDirEntry(path) {
+		isFree := s.reserved || s.isExempt()
+		if (!s.Gone || isFree) && !s.badName && !folder.IsDirEntry(path) {
 			rest++
 		}
 		switch {
-		case s.survives, s.Gone && (s.reserved || s.byProcess): // A file that was only renamed does not count as lost.
+		case s.survives, s.Gone && isFree: // A file that was only renamed does not count as lost.
 		case s.Gone:
 			c.lost = append(c.lost, path)
 		// This is not a pending change: after an upgrade every file is hashed once, and no run should wait for that.

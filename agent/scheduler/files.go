@@ -24,12 +24,13 @@ import (
 type JobFiles struct {
 	Writes []string // LIBRARY/PATTERN
 	Reads  []string // libraries that contain the document; only files in Writes may change in them
+	Direct bool     // see fsm.WritesDirect
 }
 
 // FileChanges tracks a job's changes to this node's library replicas.
 type FileChanges interface {
 	// Flush waits until the undeclared files that the job wrote to writable libraries are published. Only if the work has succeeded
-	// does it return an error, which may be permanent as in Publish, or a note for the run's output.
+	// does it return an error, which may be permanent as in Publish. The note is for the run's output.
 	Flush(ctx context.Context, succeeded, hasDependents bool) (note string, err error)
 	// Publish finds the files that changed since the replicas were prepared, copies them to other nodes, and calls commit to make
 	// them take effect. If nothing changed, it does not call commit. If the error has a Permanent() method that returns true,
@@ -38,15 +39,15 @@ type FileChanges interface {
 	// Close reverts all uncommitted changes. If later is true, it leaves that to the node's next start. The note says where the
 	// reverted files are kept.
 	Close(later bool) (note string)
-	// Declares reports whether the job would publish the file with this absolute path.
-	Declares(name string) bool
+	// NeedsComplete reports whether the job would publish the file with this absolute path, and must not if it is cut short.
+	NeedsComplete(name string) bool
 }
 
 // filesOf returns the files that a task's runs may change: those that the task declares, or else its document if that is in a
 // library. A task that runs on all nodes or engines may change none, because each would produce its own version.
 func filesOf(v fsm.View, t *fsm.Task) JobFiles {
 	declared, declares := v.DeclaredFiles(t.Name)
-	out := JobFiles{Writes: declared}
+	out := JobFiles{Writes: declared, Direct: v.IsDirect(t.Name)}
 	if t.Document == "" {
 		return out
 	}
@@ -216,6 +217,7 @@ type fileInput struct {
 	Wrote     func(task string) *fsm.TaskFiles     // returns nil if the task wrote nothing
 	Stuck     []peer.ID                            // nodes that cannot install some changes
 	Lacks     func(*fsm.Task, *fsm.Carrier) string // see lackedFile
+	Style     func(*fsm.Task) writingStyle         // it may be nil
 }
 
 // fileInputOf returns the library input for the state v, or nil if there are no libraries.
@@ -226,6 +228,7 @@ func fileInputOf(v fsm.View) *fileInput {
 	}
 	in := &fileInput{Wrote: v.TaskFiles, Writes: func(t *fsm.Task) []string { return filesOf(v, t).Writes }}
 	in.Stuck = slices.Sorted(maps.Keys(v.StuckNodes()))
+	in.Style = func(t *fsm.Task) writingStyle { return styleOf(v, t) }
 	in.Lacks = func(t *fsm.Task, c *fsm.Carrier) string { return lackedFile(v, t, c) }
 	for _, l := range all {
 		in.Libraries = append(in.Libraries, libraryReplicas{l.ID(), l.Name, v.Carriers(l.ID()), l.Mode == fsm.ModeLogs})
@@ -266,9 +269,8 @@ func (p *planner) runningTasks() []*fsm.Task {
 	slices.Sort(names)
 	out := []*fsm.Task{}
 	for _, name := range slices.Compact(names) {
-		byName := func(t *fsm.Task, name string) int { return strings.Compare(t.Name, name) }
-		if i, ok := slices.BinarySearchFunc(p.Tasks, name, byName); ok {
-			out = append(out, p.Tasks[i])
+		if t := p.taskNamed(name); t != nil {
+			out = append(out, t)
 		}
 	}
 	return out

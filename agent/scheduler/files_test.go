@@ -130,7 +130,7 @@ func (c *changes) Close(bool) string {
 	return c.kept
 }
 
-func (c *changes) Declares(name string) bool { return name == "/docs/a" }
+func (c *changes) NeedsComplete(name string) bool { return name == "/docs/a" }
 
 type permanent struct{ error }
 

@@ -116,12 +116,14 @@ func newPlanner(in input) *planner {
 	p := &planner{
 		input: in, open: map[string][]*fsm.Occurrence{}, running: map[peer.ID]slotUse{},
 		status: map[peer.ID]peer.Status{}, nodes: map[peer.ID]*fsm.Node{}, busy: map[placementClass]bool{},
+		writers: map[writingStyle][]peer.ID{},
 	}
 	for _, o := range in.Open {
 		p.open[o.Task] = append(p.open[o.Task], o)
 		if o.State == fsm.OccurrencePending {
 			continue
 		}
+		p.noteWriter(p.taskNamed(o.Task), o.Node)
 		if in.FreesSlot == nil || !in.FreesSlot(o.Task) {
 			p.running[o.Node] = p.running[o.Node].plus(1, o.Engine)
 		}
@@ -147,6 +149,8 @@ type planner struct {
 	busy    map[placementClass]bool // classes for which every suitable node is full
 	writing []*fsm.Task             // tasks whose runs may be writing files; computed lazily by checkWrites
 	writes  map[string][]string     // cache of each task's write patterns
+
+	writers map[writingStyle][]peer.ID // the nodes with runs of each style, including those that this round claims
 
 	restarting []peer.ID // nodes that drain for a restart, and still get the runs that no other node can take
 }
@@ -262,6 +266,15 @@ func (p *planner) expiry(o *fsm.Occurrence) (time.Time, string) {
 	return o.Claimed.Add(claimTimeout).Time(), fmt.Sprintf("node %s did not start the run within %s", p.name(o.Node), claimTimeout)
 }
 
+// taskNamed returns a task, or nil if it was removed.
+func (p *planner) taskNamed(name string) *fsm.Task {
+	i, ok := slices.BinarySearchFunc(p.Tasks, name, func(t *fsm.Task, name string) int { return strings.Compare(t.Name, name) })
+	if !ok {
+		return nil
+	}
+	return p.Tasks[i]
+}
+
 // name returns a node's name for messages, or its short ID if it was removed.
 func (p *planner) name(id peer.ID) string {
 	if n := p.nodes[id]; n != nil {
@@ -351,7 +364,7 @@ func (p *planner) requirements(t *fsm.Task) placement.TaskNeeds {
 }
 
 // pickPlace chooses a node for an occurrence of the task, or returns why there is none. It reuses a node where an
-// attempt failed, or uses a replica that is behind, only when there is no other.
+// attempt failed, or uses one that is behind or has a rival run, only when there is no other. nodeWithProgress is the exception.
 func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	if err := p.checkWrites(t); err != nil {
 		return fsm.Place{}, err
@@ -363,6 +376,15 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	} else if p.busy[classOf(t)] {
 		return fsm.Place{}, p.busyError(t)
 	}
+
+	if need.Only == "" {
+		var err error
+		need.Exclude = lack
+		if need.Only, err = p.nodeWithProgress(t, o, need); err != nil {
+			return fsm.Place{}, err
+		}
+	}
+
 	lack = p.withStuckNodes(t, need, lack)
 	need.Exclude = lack
 	workers := p.withRestarting(need)
@@ -388,7 +410,11 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 		_, err := placement.PickPlace(beside, workers)
 		need.BesideEngine = err == nil
 	}
-	for _, avoid := range [][]peer.ID{slices.Concat(tried, behind), tried} {
+
+	// A node that is behind only delays the run, whereas a rival may undo changes, so the former is given up first.
+	rivals := p.nodesWithRivals(t)
+	preferences := [][]peer.ID{slices.Concat(tried, behind, rivals), slices.Concat(tried, rivals), slices.Concat(tried, behind), tried, rivals}
+	for _, avoid := range preferences {
 		if len(avoid) == 0 {
 			continue
 		}

@@ -308,6 +308,7 @@ func (r *taskRound) claim(due fsm.Stamp, attempt int, at fsm.Place) {
 		return
 	}
 	r.running[at.Node] = r.running[at.Node].plus(1, at.Engine)
+	r.noteWriter(r.task, at.Node)
 	if r.writing != nil {
 		r.writing = append(r.writing, r.task)
 	}

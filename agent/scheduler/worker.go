@@ -330,7 +330,7 @@ func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, p
 // publish publishes the files of work that has ended with out. Its results are those of launch.
 func (j *job) publish(ctx context.Context, files FileChanges, out Outcome, endLease func()) (_ Outcome, published bool) {
 	// The file may be incomplete. A retry would repeat the program's other effects, and end in the same way.
-	if i := slices.IndexFunc(out.LeftOpen, files.Declares); i >= 0 && out.Err == nil {
+	if i := slices.IndexFunc(out.LeftOpen, files.NeedsComplete); i >= 0 && out.Err == nil {
 		out.Err, out.Permanent = fmt.Errorf("a background process was killed while it had %s open", out.LeftOpen[i]), true
 	}
 	if out.Err == nil {
@@ -340,7 +340,7 @@ func (j *job) publish(ctx context.Context, files FileChanges, out Outcome, endLe
 	note, err := files.Flush(ctx, out.Err == nil, hasDependents(j.cfg.Store.View(), j.Task))
 	if note != "" {
 		if out.Err == nil {
-			j.log.Warn().Str("files", note).Msg("dependent tasks may read older versions of files that changed during the run")
+			j.log.Warn().Str("files", note).Msg("a run has succeeded, but some of its files need attention")
 		}
 		out.Output = j.withNote(note, out.Output)
 	}

@@ -482,6 +482,7 @@ func Warnings(s overview.State) []api.Warning {
 		for _, c := range s.View.Carriers(l.ID()) {
 			out = append(out, replicaWarnings(s, l, c)...)
 		}
+		out = append(out, emptiedWarning(l, s.View.Carriers(l.ID()))...)
 		out = append(out, homeWarnings(s, l)...)
 	}
 	return out
@@ -519,6 +520,10 @@ func replicaWarnings(s overview.State, l *fsm.Library, c *fsm.Carrier) (out []ap
 		all = append(all, fsm.CarrierWarning{Code: api.WarnLibraryBehind, Text: "the replica is not being updated: " + why})
 	}
 	for i, reported := range all {
+		if reported.Code == api.WarnLibraryEmptied { // See emptiedWarning.
+			continue
+		}
+
 		next := "run usher library status " + l.Name + " on " + node
 		if reported.Code == api.WarnLibrarySetAside {
 			next += ", and as root copy what you need and delete the files below " + c.Folder + "/" + fsm.OwnFolder + "/aside"
@@ -531,6 +536,24 @@ func replicaWarnings(s overview.State, l *fsm.Library, c *fsm.Carrier) (out []ap
 		out = append(out, w)
 	}
 	return out
+}
+
+// emptiedWarning returns the latest mass deletion that a replica has reported, if any. An importer's runs may cause one on every node.
+func emptiedWarning(l *fsm.Library, replicas []*fsm.Carrier) []api.Warning {
+	latest := ""
+	for _, c := range replicas {
+		for _, reported := range c.Warnings() {
+			if reported.Code == api.WarnLibraryEmptied {
+				latest = max(latest, reported.Text) // The texts begin with their times.
+			}
+		}
+	}
+	if latest == "" {
+		return nil
+	}
+
+	return []api.Warning{overview.NewWarning(api.WarnLibraryEmptied, api.WarningObject{Kind: "library", Name: l.Name},
+		"library "+l.Name+": "+latest, "if the task is meant to delete them, give it --writes direct")}
 }
 
 // hasCompleteReplica reports whether a reachable node has all files of a library.

@@ -3,6 +3,7 @@ package files
 import (
 	"testing"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -20,5 +21,17 @@ func TestLibrariesWarnBeforeTheFileLimit(t *testing.T) {
 		if got != want {
 			t.Errorf("fileLimitWarnings with %d deleted files = %q, want %q", deleted, got, want)
 		}
+	}
+}
+
+func TestLibraryHasOneWarningAboutItsLatestMassDeletion(t *testing.T) {
+	var replicas []*fsm.Carrier
+	for _, text := range []string{"after 2030-01-02", "after 2030-01-03", "after 2030-01-01"} {
+		replicas = append(replicas, &fsm.Carrier{Problem: fsm.PackWarnings([]fsm.CarrierWarning{{Code: api.WarnLibraryEmptied, Text: text}})})
+	}
+
+	got := emptiedWarning(&fsm.Library{Name: "inbox"}, replicas)
+	if want := "library inbox: after 2030-01-03"; len(got) != 1 || got[0].Text != want {
+		t.Errorf("emptiedWarning = %+v, want only %q", got, want)
 	}
 }

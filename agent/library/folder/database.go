@@ -215,7 +215,7 @@ func (f *Folder) SetAsideDatabase(name string) error { return f.setAsideDatabase
 func (f *Folder) setAsideDatabase(name, keepIn string) error {
 	to := asideName(f.cfg.Now(), name)
 	if keepIn != "" {
-		to = path.Join(aside, strings.TrimSuffix(path.Base(keepIn), outputSuffix), name)
+		to = path.Join(aside, path.Base(keepIn), name)
 	}
 	if err := f.root.MkdirAll(path.Dir(to), 0o700); err != nil {
 		return err

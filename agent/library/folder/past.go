@@ -308,7 +308,8 @@ func (f *Folder) Aside() ([]Aside, error) {
 		}
 		dir := aside + "/" + t.Name()
 		err = fs.WalkDir(f.root.FS(), dir, func(name string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() || len(out) == maxAside {
+			isList := name == dir+"/"+undoList
+			if err != nil || d.IsDir() || isList || len(out) == maxAside {
 				return err
 			}
 			one := Aside{Path: strings.TrimPrefix(name, dir+"/"), At: at, Kept: name}

@@ -57,7 +57,10 @@ func (f *Folder) EndRun(fence uint64) error {
 	if err := ignore(f.remove(runName(fence)), fs.ErrNotExist); err != nil {
 		return err
 	}
-	return ignore(f.root.Remove(runName(fence)+programSuffix), fs.ErrNotExist)
+
+	return errors.Join(
+		ignore(f.root.Remove(runName(fence)+programSuffix), fs.ErrNotExist),
+		ignore(f.root.Remove(runName(fence)+tasksSuffix), fs.ErrNotExist))
 }
 
 func runName(fence uint64) string { return runs + "/" + strconv.FormatUint(fence, 10) }
@@ -87,7 +90,7 @@ func (f *Folder) BegunRuns() (map[uint64][]string, error) {
 	out := map[uint64][]string{}
 	for _, e := range all {
 		fence, no := strconv.ParseUint(e.Name(), 10, 64)
-		if no != nil { // This is a temporary file of BeginRun, or one with programSuffix.
+		if no != nil { // This is a temporary file of BeginRun, or one with a suffix.
 			continue
 		}
 		var patterns []string
@@ -117,12 +120,14 @@ func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 	return out, err
 }
 
-// Recorded returns the metadata that files had when they last matched the index.
+// Recorded returns the metadata that files had when they last matched the index. It leaves out paths that had no file.
 func (f *Folder) Recorded(paths []string) (map[string]Stat, error) {
 	had, err := f.idx.lookup(paths)
 	out := map[string]Stat{}
 	for _, r := range had {
-		out[r.Path] = r.stat()
+		if r.Path != "" && !r.Deleted {
+			out[r.Path] = r.stat()
+		}
 	}
 	return out, err
 }

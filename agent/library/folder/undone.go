@@ -4,35 +4,34 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
+	"math"
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 )
 
 // Undoing a run deletes nothing, because a file that the run wrote may be the only copy of what it has fetched. Files that are certainly
 // the run's go below undone, where they expire. Those that may be a person's are set aside, where a warning reports them, and do not
-// expire. But the declared files in both places share a limit of space, because a task may fail every minute.
+// expire. A task may fail every minute, so both have a limit of space. Beyond it, the former are deleted, and the latter make their task wait.
 
 const (
 	keepUndoneFor = 7 * 24 * time.Hour
 	undoneShare   = 10       // undone may use one in this many of the bytes that would be free without it
 	leastUndone   = 64 << 10 // the size with which a smaller file counts, which limits the number of files
-
-	outputSuffix = "-output" // ends the name of Keeping.Shared; to earlier releases, that is an ordinary directory below aside
 )
 
 // Keeping names the directories for the files that undoing one run takes back. They are values for File.KeepIn.
 type Keeping struct {
 	Aside  string // for files that only an operator may delete
-	Shared string // for declared files of a shared folder, which stay as far as space allows
-	Undone string // for other declared files, which also expire
+	Undone string // for declared files outside shared folders, which expire
 }
 
 // NewKeeping returns unused directories. They are created with their first file.
 func (f *Folder) NewKeeping() Keeping {
 	dir := asideName(f.cfg.Now(), "")
-	return Keeping{Aside: dir, Shared: dir + outputSuffix, Undone: path.Join(undone, path.Base(dir))}
+	return Keeping{Aside: dir, Undone: path.Join(undone, path.Base(dir))}
 }
 
 // Place returns the path on this machine of one of a Keeping's directories, or "" if it has no files.
@@ -57,7 +56,7 @@ func (f *Folder) ExpireUndone() error {
 	if err != nil {
 		return err
 	}
-	shared, err := fs.Glob(f.root.FS(), aside+"/*"+outputSuffix)
+
 	var files []undoneFile
 	for _, dir := range expiring {
 		if at, ok := timeOfAside(path.Base(dir)); ok && f.cfg.Now().Sub(at) > keepUndoneFor {
@@ -67,14 +66,24 @@ func (f *Folder) ExpireUndone() error {
 		}
 		files = append(files, f.undoneIn(dir)...)
 	}
-	for _, dir := range shared {
-		files = append(files, f.undoneIn(dir)...)
-	}
+
 	for _, file := range beyondShare(files, f.FreeSpace()) {
 		f.cfg.Log.Warn().Str("kept", file.name).Msg("deleting a file of a failed run, because such files use too much of the disk")
 		err = errors.Join(err, f.root.Root.Remove(file.name))
 	}
 	return err
+}
+
+// IsCrowdedBy reports whether the files that a task's failed runs have set aside exceed their share of the disk.
+func (f *Folder) IsCrowdedBy(task string) bool {
+	var files []undoneFile
+	lists, _ := f.UndoLists(math.MaxInt)
+	for _, list := range lists {
+		if list.Task == task {
+			files = append(files, f.undoneIn(strings.TrimSuffix(list.Path, "/"+undoList))...)
+		}
+	}
+	return len(files) > 0 && len(beyondShare(files, f.FreeSpace())) > 0
 }
 
 // undoneIn returns the files below dir, as far as they can be listed.

@@ -15,8 +15,8 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// A SQLite database in WAL mode keeps its latest transactions in a write-ahead log for as long as a program has it open. If it has one
-// writer, Take publishes the main file with those transactions applied, which is what a checkpoint would make of it. The format is
+// A SQLite database in WAL mode keeps its latest transactions in a write-ahead log for as long as a program has it open, even
+// for reading. Take copies the main file with those transactions applied, which is what a checkpoint would make of it. The format is
 // specified in section 4 of https://www.sqlite.org/fileformat2.html.
 
 const (
@@ -102,9 +102,9 @@ func readCommits(log io.ReaderAt, p walPosition, yield func(walCommit) bool) err
 	}
 }
 
-// openLog opens the write-ahead log of a database with one writer. It returns nil unless that log is valid.
+// openLog opens the write-ahead log of a database. It returns nil unless that log is valid.
 func (f *Folder) openLog(name string) (*os.File, walPosition) {
-	if !f.hasOneWriter(name) || f.journalOf(name) != name+walSuffix || f.head(name) != sqliteMagic {
+	if f.IsGone(name+walSuffix) || f.journalOf(name) != name+walSuffix || f.head(name) != sqliteMagic {
 		return nil, walPosition{}
 	}
 	log, _ := f.openRegular(name + walSuffix)
@@ -222,7 +222,7 @@ func (f *Folder) applyLog(to, log *os.File, start walPosition) (walPosition, err
 // withDatabases adds to paths the databases of the write-ahead logs among them.
 func (f *Folder) withDatabases(paths map[string]bool) {
 	for name := range paths {
-		if database, ok := strings.CutSuffix(name, walSuffix); ok && f.hasOneWriter(database) {
+		if database, ok := strings.CutSuffix(name, walSuffix); ok {
 			paths[database] = true
 		}
 	}

@@ -257,3 +257,28 @@ func TestImportKeepsTriggerByTaskOutsideTokenScope(t *testing.T) {
 		}
 	}
 }
+
+func TestImportAcceptsDirectWritesAndNamesTheRuleForAProgramsName(t *testing.T) {
+	for task, want := range map[string]string{
+		"{program: export, every: 1h, writes: direct}":           "",
+		"{program: export, every: 1h, writes: [direct, data/*]}": `"direct" is not a valid file pattern`,
+		"{program: EXPORT, every: 1h}":                           "a-z, 0-9",
+	} {
+		f, err := taskspec.ParseFile([]byte("tasks: {t: " + task + "}"))
+		testkit.OK(t, err)
+
+		changes := f.Changes(nil, false)
+		refused := f.Refuse(changes, nil, run.Validate) > 0
+		if refused != (want != "") || !strings.Contains(changes[0].Fields, want) {
+			t.Errorf("importing %s gives %+v, want the fault %q", task, changes, want)
+		}
+	}
+}
+
+func TestDirectWritesAskForAnUpgradeBelowTheirLevel(t *testing.T) {
+	direct := []string{fsm.WritesDirect}
+	if err := taskspec.CheckLevel(direct, fsm.LevelDirectWrites-1); err == nil || !strings.Contains(err.Error(), "upgrade") {
+		t.Errorf("CheckLevel below the level = %v, want advice to upgrade", err)
+	}
+	testkit.OK(t, taskspec.CheckLevel(direct, fsm.LevelDirectWrites))
+}

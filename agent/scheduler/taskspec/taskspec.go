@@ -42,6 +42,15 @@ func Writes(patterns []string) []string {
 	return slices.Compact(out)
 }
 
+// CheckLevel returns an error if a cluster at a feature level does not support canonical write patterns yet. The state would call them invalid.
+func CheckLevel(writes []string, level uint32) error {
+	if level < fsm.LevelDirectWrites && slices.Contains(writes, fsm.WritesDirect) {
+		return fmt.Errorf("direct writes need feature level %d, and the cluster is at level %d: upgrade all nodes first",
+			fsm.LevelDirectWrites, level)
+	}
+	return nil
+}
+
 // WithDefaults fills in the defaults and writes every value as the API shows it, so that two specs
 // of the same task are equal.
 func WithDefaults(t api.TaskSpec) api.TaskSpec {

@@ -1,0 +1,133 @@
+package library
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A direct run is one more writer in a shared folder, so the watcher publishes its changes like anyone's. The run only waits for that
+// before it ends. It does not ask who made a change.
+
+// maxNamed limits the files that a run's output names for one library and reason.
+const maxNamed = 200
+
+// verdict is what a direct run makes of a change that is still unpublished. The zero value means that the run keeps waiting.
+type verdict struct {
+	why    string // why the run ends without the change
+	blocks bool   // the run fails if the task has dependents
+}
+
+// verdictOn decides about a change that was in the state was when the work ended. isOld means that it was already unpublished when the
+// run began. Such a change fails no run, or one forgotten file would stop every chain on its node.
+// isLate means that the run has waited too long without progress.
+func verdictOn(was, is unpublished, isOld, isLate bool, waited time.Duration) verdict {
+	graceOver := waited >= closeGrace
+	switch {
+	case is.reserved:
+		return verdict{why: "another task has declared it, and is still running"}
+	case !is.since.Equal(was.since), is.open && graceOver:
+		return verdict{why: "a program is still writing it"}
+	case is.unfit != "" && (graceOver || isOld):
+		return verdict{why: is.unfit, blocks: !isOld && !is.special}
+	case is.refused != "":
+		return verdict{why: is.refused, blocks: !isOld}
+	case is.blocked:
+		return verdict{why: "it belongs with a file whose name is invalid", blocks: !isOld}
+	case is.foreign:
+		return verdict{why: "it waits for the end of another run"}
+	case is.unconfirmed && (isOld || isLate):
+		return verdict{why: "it waits for usher library confirm", blocks: !isOld}
+	case isLate:
+		return verdict{why: "its publication makes no progress; see usher library status on this node", blocks: true}
+	}
+	return verdict{}
+}
+
+// flushAll is the part of Flush that concerns the shared folders of a direct run.
+func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (notes []string, failure error) {
+	for _, w := range run.watched {
+		lines, blocked := w.flushDirect(ctx, patience(succeeded))
+		if len(lines) > 0 {
+			notes = append(notes, listed(w.r.name, lines))
+		}
+
+		// A run that was stopped while it waited has not published its files, whether or not another task needs them.
+		matters := succeeded && (hasDependents || ctx.Err() != nil)
+		if matters && blocked != nil && failure == nil {
+			failure = run.final(fmt.Errorf("library %s: %w", w.r.name, blocked))
+		}
+	}
+	return notes, failure
+}
+
+// flushDirect waits until the folder's changes are published, or cannot be. It returns a line about each file that is not. blocked
+// names the first of those without which dependent tasks must not run.
+func (w watchedFolder) flushDirect(ctx context.Context, limit time.Duration) (notes []string, blocked error) {
+	if err := w.awaitScan(ctx, limit); err != nil {
+		return []string{err.Error()}, err
+	}
+
+	ended := w.window.ended
+	made := w.r.unpublishedChanges()
+	awaited := maps.Clone(made)
+	for progress := ended; len(awaited) > 0 && w.r.shared.Load(); {
+		now := w.r.unpublishedChanges()
+		isLate := time.Since(progress) >= limit
+		for _, path := range slices.Sorted(maps.Keys(awaited)) {
+			is, pending := now[path]
+			if !pending || is.sending { // A publication in progress has its own timeout.
+				progress = time.Now()
+			}
+			if !pending {
+				delete(awaited, path)
+				continue
+			}
+
+			isOld := made[path].since.Before(w.window.began)
+			v := verdictOn(made[path], is, isOld, isLate, time.Since(ended))
+			if v.why == "" {
+				continue
+			}
+
+			delete(awaited, path)
+			notes = append(notes, fmt.Sprintf("%q is not published: %s", path, v.why))
+			if v.blocks && blocked == nil {
+				blocked = errors.New(notes[len(notes)-1])
+			}
+		}
+
+		if len(awaited) == 0 {
+			break
+		}
+		if err := poll(ctx, ended); err != nil {
+			return notes, err
+		}
+	}
+
+	for _, path := range w.conflicts(made) {
+		notes = append(notes, conflictText(path))
+	}
+	return notes, blocked
+}
+
+// unpublishedChanges returns the result of the last scan, which the caller must not modify.
+func (r *replica) unpublishedChanges() map[string]unpublished {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.changes.byPath
+}
+
+// listed returns lines about a library for a run's output, and limits their number.
+func listed(library string, lines []string) string {
+	if more := len(lines) - maxNamed; more > 0 {
+		lines = append(slices.Clone(lines[:maxNamed]), fmt.Sprintf("and %d more", more))
+	}
+
+	prefix := "library " + library + ": "
+	return prefix + strings.Join(lines, "\n"+prefix)
+}

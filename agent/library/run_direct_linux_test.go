@@ -1,0 +1,501 @@
+package library
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// beginProgramOf begins a run of a program under a revision of its own.
+func (m *machine) beginProgramOf(task string, cfg RunConfig) *Run {
+	m.c.t.Helper()
+	cfg.Task = task
+	cfg.Program = true
+	cfg.Fence = m.c.mustApply(&fsm.PutLibrary{Name: "claims", Copies: 1, Least: 1}).Revision
+
+	run, err := m.BeginRun(m.c.t.Context(), cfg)
+	testkit.OK(m.c.t, err)
+	return run
+}
+
+func (m *machine) beginDirect() *Run { return m.beginProgramOf("import", RunConfig{Direct: true}) }
+
+// numbered returns pairs of a path and a text for n files in a directory.
+func numbered(dir string, n int) (pairs []string) {
+	for i := range n {
+		pairs = append(pairs, fmt.Sprint(dir, "/", i), fmt.Sprint(dir, i))
+	}
+	return pairs
+}
+
+// published counts the library's files in a directory.
+func (c *cluster) published(dir string) (n int) {
+	for row := range c.View().FilesBelow(c.library().ID(), dir+"/", "") {
+		if _, there := row.Present(); there && !folder.IsDirEntry(row.Path) {
+			n++
+		}
+	}
+	return n
+}
+
+func wantText(t *testing.T, what, got string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(got, part) {
+			t.Errorf("%s is %q, want it to contain %q", what, got, part)
+		}
+	}
+}
+
+func TestNothingIsHeldBackOrTakenBackForADirectRun(t *testing.T) {
+	withSharedFolders(t, []string{"in/a", "order", "in/b", "another"}, func(t *testing.T, a, b *machine) {
+		run := a.beginDirect()
+		a.write("out/first", "booked")
+		sleepAndSettle(3 * time.Second)
+		b.wantFiles("out/first", "booked")
+
+		a.unlink("in/a")
+		_, err := a.endProgram(run, false, true)
+		testkit.OK(t, err)
+		if n := a.c.published("in"); n != 1 || a.file("out/first") != "booked" {
+			t.Errorf("after a failure, the inbox has %d files and the result is %q; want 1, and the result kept", n, a.file("out/first"))
+		}
+	})
+}
+
+func TestDirectRunFailsOnlyForFilesThatItsDependentsWouldLack(t *testing.T) {
+	for name, test := range map[string]struct {
+		change  func(a, b *machine)
+		path    string
+		blocks  bool
+		earlier bool // the change precedes the run
+	}{
+		"an invalid name":         {change: func(a, _ *machine) { saveAsPerson(a.c.t, a.dir, "10:30", "x") }, path: "10:30", blocks: true},
+		"an earlier invalid name": {change: func(a, _ *machine) { a.write("10:30", "x") }, path: "10:30", earlier: true},
+		"a refused file":          {change: func(a, _ *machine) { a.write("big", strings.Repeat("x", 200)) }, path: "big", blocks: true},
+		"a journal":               {change: func(a, _ *machine) { a.write("a.db", "x"); a.write("a.db-journal", "y") }, path: "a.db", blocks: true},
+		"a link":                  {change: func(a, _ *machine) { testkit.OK(a.c.t, os.Symlink("f", a.at("link"))) }, path: "link"},
+		"an open file":            {change: func(a, _ *machine) { a.openForWriting("open") }, path: "open"},
+		"a conflict":              {change: func(a, b *machine) { a.write("f", ""); b.change("f", "theirs") }, path: "f"},
+	} {
+		for _, hasDependents := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, "/", hasDependents), func(t *testing.T) {
+				withSharedFolders(t, []string{"f", "old", "in/a", "order", "in/b", "another"}, func(t *testing.T, a, b *machine) {
+					a.c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 100})
+					if test.earlier {
+						test.change(a, b)
+					}
+					run := a.beginDirect()
+					if !test.earlier {
+						test.change(a, b)
+					}
+					a.unlink("in/a")
+
+					began := time.Now()
+					output, err := a.endProgram(run, true, hasDependents)
+					if fails := test.blocks && hasDependents; (err != nil) != fails || isRetried(err) {
+						t.Errorf("the run ends with %v; want a failure: %t, and no retry", err, fails)
+					}
+					if took := time.Since(began); a.c.published("in") != 1 || took > 20*time.Second {
+						t.Errorf("the run ends after %s with %d files in the inbox, want its deletion published in 20s", took, a.c.published("in"))
+					}
+					wantText(t, "the output", output, fmt.Sprintf("%q", test.path))
+
+					sleepAndSettle(overdueOpen + overdue)
+					a.wantReport(fmt.Sprintf("%q", test.path))
+				})
+			})
+		}
+	}
+}
+
+func TestDirectRunGetsItsChangesPastAnUndeclaredRun(t *testing.T) {
+	withSharedFolders(t, []string{"in/a", "order", "in/b", "another"}, func(t *testing.T, a, _ *machine) {
+		defer a.beginProgramOf("long", RunConfig{}).Close(false)
+		run := a.beginDirect()
+		a.unlink("in/a")
+		if output, err := a.endProgram(run, true, true); err != nil || a.c.published("in") != 1 {
+			t.Errorf("the run ends with %q, %v and %d files in the inbox, want its deletion published", output, err, a.c.published("in"))
+		}
+	})
+}
+
+// slowPublications delays the commands that publish what a watcher has found.
+type slowPublications struct{ *cluster }
+
+func (s slowPublications) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
+	if _, ok := p.Command.(*fsm.PublishFound); ok {
+		time.Sleep(5 * time.Second)
+	}
+	return s.cluster.Apply(ctx, p)
+}
+
+func TestRunWaitsForTheDeletionOfAFileThatItConsumedDuringItsPublication(t *testing.T) {
+	withSharedFolders(t, []string{"in/b", "another"}, func(t *testing.T, a, _ *machine) {
+		a.stop()
+		a.start(slowPublications{a.c})
+		sleepAndSettle(time.Minute)
+
+		run := a.beginDirect()
+		a.write("in/a", "order")
+		sleepAndSettle(2 * time.Second)
+		a.unlink("in/a")
+		_, err := a.endProgram(run, true, true)
+		testkit.OK(t, err)
+
+		row := a.c.View().File(a.c.library().ID(), "in/a")
+		if is, _ := row.Present(); row == nil || !is.Deleted {
+			t.Errorf("at the end of the run, the library has %+v, want the file's deletion", is)
+		}
+	})
+}
+
+func TestDeletionsDuringAProgramNeedNoConfirmation(t *testing.T) {
+	for _, direct := range []bool{false, true} {
+		for _, crashes := range []bool{false, true} {
+			t.Run(fmt.Sprintf("direct=%t,crashes=%t", direct, crashes), func(t *testing.T) {
+				withSharedFolders(t, numbered("in box", 25), func(t *testing.T, a, _ *machine) {
+					run := a.beginProgramOf("import", RunConfig{Direct: direct})
+					testkit.OK(t, os.RemoveAll(a.at("in box")))
+
+					var output string
+					if crashes {
+						a.stop()
+						a.start(a.c)
+					} else {
+						var err error
+						output, err = a.endProgram(run, true, true)
+						testkit.OK(t, err)
+					}
+					sleepAndSettle(time.Minute)
+
+					if n := a.c.published("in box"); n != 0 {
+						t.Errorf("the library still has %d files, want none", n)
+					}
+					const command = "usher file restore 'documents/in box' --at 2000-01-01T"
+					wantText(t, "the output", output+strings.Join(a.changes.notes, "\n"), "25 files", command)
+					if warns := strings.Contains(a.reported(), command); warns == direct {
+						t.Errorf("the node reports %q, want the command only for an undeclared program", a.reported())
+					}
+					if left, _ := filepath.Glob(a.at(".usher/runs/*")); len(left) > 0 {
+						t.Errorf("the records %q are left, want none", left)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestDeletionsOutsideAProgramStillNeedConfirmation(t *testing.T) {
+	for _, when := range []string{"before", "before, and it crashes", "after", "during a reload"} {
+		t.Run(when, func(t *testing.T) {
+			withSharedFolders(t, append(numbered("set", 25), "in/a", "order"), func(t *testing.T, a, _ *machine) {
+				remove := func() { testkit.OK(t, os.RemoveAll(a.at("set"))) }
+				if strings.HasPrefix(when, "before") {
+					remove()
+				}
+
+				switch when {
+				case "during a reload":
+					run, err := a.beginRun(RunConfig{})
+					testkit.OK(t, err)
+					remove()
+					run.Close(false)
+				case "before, and it crashes":
+					a.beginDirect()
+					a.stop()
+					a.start(a.c)
+				default:
+					run := a.beginDirect()
+					a.unlink("in/a")
+					began := time.Now()
+					if _, err := a.endProgram(run, true, true); err != nil || time.Since(began) > 20*time.Second || a.c.published("in") != 0 {
+						t.Errorf("the run ends with %v after %s, want it to wait only for its own deletion", err, time.Since(began))
+					}
+				}
+
+				if when == "after" {
+					remove()
+				}
+				sleepAndSettle(time.Minute)
+				if n := a.c.published("set"); n != 25 {
+					t.Errorf("the library has %d of the files, want all 25", n)
+				}
+				a.wantReport("library confirm")
+			})
+		})
+	}
+}
+
+func TestFolderThatIsReplacedDuringAProgramIsNotPublishedAsEmpty(t *testing.T) {
+	for name, replace := range map[string]func(dir string) error{
+		"unmounted": func(dir string) error { return os.Rename(dir, dir+".away") },
+		"overwritten by another tree": func(dir string) error {
+			os.RemoveAll(filepath.Join(dir, fsm.OwnFolder))
+			os.RemoveAll(filepath.Join(dir, "set"))
+			return os.WriteFile(filepath.Join(dir, "other"), []byte("x"), 0o600)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSharedFolders(t, numbered("set", 25), func(t *testing.T, a, _ *machine) {
+				defer a.beginDirect().Close(false)
+				testkit.OK(t, replace(a.dir))
+				testkit.OK(t, os.MkdirAll(a.dir, 0o700))
+				sleepAndSettle(2 * time.Minute)
+				if n := a.c.published("set"); n != 25 {
+					t.Errorf("the library has %d of the files, want all 25", n)
+				}
+			})
+		})
+	}
+}
+
+func TestRunWaitsForInputThatItsNodeIsStillFetching(t *testing.T) {
+	for name, test := range map[string]struct {
+		path        string
+		cut, atMost time.Duration // how long the node cannot download, and the run may wait
+		want        string
+		warns       bool
+	}{
+		"it arrives": {"rates", 15 * time.Second, 25 * time.Second, "new", false},
+		"it is lost": {"rates", time.Hour, 35 * time.Second, "", true},
+		"a log":      {"app.log", time.Hour, time.Second, "", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := newCluster(t, 2)
+				a, b := c.machine(1), c.machine(2)
+				a.start(c)
+				c.awaitReplicas(1)
+				a.change(test.path, "new")
+
+				var connected atomic.Bool
+				defer time.AfterFunc(test.cut, func() { connected.Store(true) }).Stop()
+				b.dialed = func(_ peer.ID, conn net.Conn) net.Conn {
+					if !connected.Load() {
+						conn.Close()
+					}
+					return conn
+				}
+				b.start(c)
+				c.awaitReplicas(2)
+
+				began := time.Now()
+				run := b.beginProgramOf("report", RunConfig{})
+				if took := time.Since(began); b.file(test.path) != test.want || took > test.atMost {
+					t.Errorf("the run begins with %q after %s, want %q within %s", b.file(test.path), took, test.want, test.atMost)
+				}
+
+				output, err := b.endProgram(run, true, false)
+				testkit.OK(t, err)
+				sleepAndSettle(overdue)
+				says := strings.Contains(output, `"rates" is out of date`)
+				if says != test.warns || strings.Contains(b.reported(), api.WarnLibraryOldInput) != test.warns {
+					t.Errorf("the output is %q and the report %q; want both to name the file: %t", output, b.reported(), test.warns)
+				}
+
+				began = time.Now()
+				b.beginProgramOf("report", RunConfig{}).Close(false)
+				if took := time.Since(began); took > time.Second {
+					t.Errorf("the next run waits %s, want no wait", took)
+				}
+			})
+		})
+	}
+}
+
+func TestRunsThatCouldUndoEachOtherTakeTurns(t *testing.T) {
+	declared := RunConfig{Writes: []string{"documents/shop/*"}, Program: true}
+	direct := RunConfig{Direct: true, Program: true}
+	undeclared := RunConfig{Program: true}
+	reload := RunConfig{Writes: []string{"documents/shop/a"}, Reads: []string{"documents"}}
+	for name, test := range map[string]struct {
+		first, second RunConfig
+		lasts, waits  time.Duration
+	}{
+		"direct after declared":     {declared, direct, 10 * time.Second, 10 * time.Second},
+		"undeclared after declared": {declared, undeclared, 10 * time.Second, 10 * time.Second},
+		"declared after direct":     {direct, declared, 10 * time.Second, 10 * time.Second},
+		"the first lasts too long":  {declared, direct, time.Hour, maxTurnWait - time.Second},
+		"direct after direct":       {direct, direct, time.Hour, 0},
+		"reload after direct":       {direct, reload, time.Hour, 0},
+		"declared after reload":     {RunConfig{}, declared, time.Hour, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSharedFolders(t, []string{"shop/a", "old"}, func(t *testing.T, a, _ *machine) {
+				first, err := a.beginRun(test.first)
+				testkit.OK(t, err)
+				defer time.AfterFunc(test.lasts, func() { first.Close(false) }).Stop()
+
+				a.c.mustApply(&fsm.PutLibrary{Name: "claims", Copies: 1, Least: 1})
+				began := time.Now()
+				second, err := a.beginRun(test.second)
+				testkit.OK(t, err)
+				defer second.Close(false)
+				if took := time.Since(began); took < test.waits || took > test.waits+2*time.Second {
+					t.Errorf("the second run begins after %s, want %s", took, test.waits)
+				}
+			})
+		})
+	}
+}
+
+func TestUndoingARunNamesEveryChangeAndTheOtherTask(t *testing.T) {
+	for _, crashes := range []bool{false, true} {
+		t.Run(fmt.Sprint("crashes=", crashes), func(t *testing.T) {
+			files := []string{"rep/edit", "1", "rep/delete", "22", "rep/dir/out", "333", "rep/rename", "4444", "rep/same", "55555"}
+			withSharedFolders(t, files, func(t *testing.T, a, _ *machine) {
+				run := a.beginProgramOf("summary", RunConfig{Writes: []string{"documents/rep/*"}})
+				importer := a.beginDirect()
+				a.write("rep/edit", "the only copy")
+				output, err := a.endProgram(importer, true, false)
+				testkit.OK(t, err)
+				wantText(t, "the importer's output", output, `task "summary" was still running`, `"rep/edit" is not published`)
+
+				a.write("rep/new", "half")
+				a.unlink("rep/delete")
+				a.move("rep/dir", "dir")
+				a.move("rep/rename", "rep/renamed")
+				if crashes {
+					a.stop()
+					a.start(a.c)
+				} else {
+					output = run.Close(false)
+				}
+				sleepAndSettle(time.Minute)
+				if crashes {
+					output = strings.Join(a.changes.notes, "\n")
+				}
+
+				a.wantFiles(files...)
+				want := []string{
+					`task "summary" failed, while task "import" was running`, `deleted "rep/delete"`, `edited "rep/edit"`,
+					`moved "rep/dir/out" to "dir/out", which stays too`, `moved "rep/rename" to "rep/renamed"`, `wrote the new file "rep/new"`,
+				}
+				wantText(t, "the output", output, want...)
+				wantText(t, "the warning", a.reported(), want...)
+				if strings.Count(output, "\n") != len(want)-1 {
+					t.Errorf("the output is %q, want no further changes", output)
+				}
+
+				testkit.OK(t, os.RemoveAll(a.at(".usher/aside")))
+				sleepAndSettle(overdue)
+				a.wantReport("")
+			})
+		})
+	}
+}
+
+func TestTaskWaitsInsteadOfLosingWhatItsFailuresHaveSetAside(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 1, Least: 1})
+		a := c.machine(1)
+		a.space = func(string) (int64, int64, error) { return 4 << 20, 0, nil }
+		a.start(c)
+		c.awaitReplicas(1)
+		sleepAndSettle(time.Minute)
+
+		large := strings.Repeat("x", 1<<20)
+		const earlier = ".usher/aside/1999-01-01T00.00.00Z000000-output/out/save" // as earlier releases have named it
+		a.write(earlier, large)
+		run := a.beginProgram("documents/out/*")
+		a.write("out/save", large)
+		run.Close(false)
+		sleepAndSettle(time.Minute)
+		if kept, _ := filepath.Glob(a.at(".usher/aside/*/out/save")); len(kept) != 2 {
+			t.Errorf("the saves are kept as %q, want both", kept)
+		}
+
+		cfg := RunConfig{Writes: []string{"documents/out/*"}, Patience: time.Minute}
+		if _, err := a.beginRun(cfg); err == nil || !strings.Contains(err.Error(), "set aside too much") {
+			t.Errorf("the next run begins with %v, want an error about the space", err)
+		}
+		wantText(t, "the reason for waiting", WaitReason(c.View(), &fsm.Occurrence{Task: "t", Node: idOfNode(1)}), "set aside too much")
+		a.beginProgramOf("another", cfg).Close(false)
+
+		defer time.AfterFunc(20*time.Second, func() { os.RemoveAll(a.at(".usher/aside")) }).Stop()
+		a.beginProgram("documents/out/*").Close(false)
+		sleepAndSettle(overdue)
+		a.wantReport("")
+	})
+}
+
+// The files are those that SQLite leaves while a reader's session keeps it from emptying the write-ahead log.
+func TestReadersSessionDoesNotFailAJobThatWritesToTheLog(t *testing.T) {
+	read := func(name string) string {
+		b, err := os.ReadFile(filepath.Join("folder", "testdata", "wal", name))
+		testkit.OK(t, err)
+		return string(b)
+	}
+	database, log := read("a.db"), read("little.wal")
+	commits := strings.Split(strings.TrimSpace(read("commits.txt")), "\n")
+
+	for name, test := range map[string]struct {
+		mode string
+		cfg  RunConfig
+	}{
+		"declared":               {fsm.ModePublish, RunConfig{Writes: []string{"documents/a.db"}}},
+		"declared, and writable": {fsm.ModeFolder, RunConfig{Writes: []string{"documents/a.db"}}},
+		"direct":                 {fsm.ModeFolder, RunConfig{Direct: true}},
+		"undeclared":             {fsm.ModeFolder, RunConfig{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c, all := sharedCluster(t, 2)
+				a, b := all[0], all[1]
+				c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: test.mode, Copies: 2, Least: 1})
+				b.change("a.db", database)
+				sleepAndSettle(time.Minute)
+
+				// The second job finds the log of the first, unless that has been merged into the file.
+				for _, commit := range []string{commits[1], commits[len(commits)-1]} {
+					var end int
+					var want string
+					fmt.Sscan(commit, &end, &want)
+
+					run := a.beginProgramOf("job", test.cfg)
+					if a.file("a.db") != database {
+						a.write("a.db", database)
+					}
+					a.write("a.db-wal", log[:end])
+					output, err := a.endProgram(run, true, true)
+					sleepAndSettle(overdueOpen + overdue)
+
+					if got := fmt.Sprintf("%x", sha256.Sum256([]byte(b.file("a.db")))); err != nil || got != want {
+						t.Fatalf("the run ends with %q, %v, and the other node has %s; want a success and %s", output, err, got, want)
+					}
+					a.wantReport("")
+				}
+			})
+		})
+	}
+}
+
+func TestKilledChildMattersForADeclaredFileButNotForALog(t *testing.T) {
+	withSharedFolders(t, nil, func(t *testing.T, a, _ *machine) {
+		run := a.beginProgram("documents/out/*")
+		defer run.Close(false)
+		dir, err := filepath.EvalSymlinks(a.dir)
+		testkit.OK(t, err)
+
+		for path, want := range map[string]bool{"out/export.csv": true, "out/job.log": false, "other.csv": false} {
+			if got := run.NeedsComplete(filepath.Join(dir, path)); got != want {
+				t.Errorf("NeedsComplete(%s) = %t, want %t", path, got, want)
+			}
+		}
+	})
+}

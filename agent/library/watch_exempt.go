@@ -1,0 +1,155 @@
+package library
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// An importer deletes what it has booked. If those deletions waited for an operator, the next run would book the files again on another
+// node. So all deletions during such a run are exempt from confirmation, whoever made them, and a mass deletion is reported instead.
+
+// exemption lasts from the start of a run until its deletions are published. It is guarded by replica.mu.
+type exemption struct {
+	folder.Attempt
+	f *folder.Folder // a folder that was replaced or rebuilt meanwhile is another one, whose deletions are not exempt
+
+	ended     time.Time // zero while the run works
+	recovered bool      // the run was interrupted, and only its record is left
+	closed    bool      // a whole scan has found all of the run's deletions
+}
+
+// exempt begins the exemption of a run. The folder must just have been scanned, so that the earlier deletions are known.
+func (w *watchedFolder) exempt(cfg RunConfig) {
+	r := w.r
+	r.mu.Lock()
+	record := folder.Attempt{Fence: cfg.Fence, Task: cfg.Task, Direct: cfg.Direct, Waiting: slices.Sorted(slices.Values(r.changes.lost))}
+	w.exemption = &exemption{Attempt: record, f: w.f}
+	r.changes.exemptions = append(r.changes.exemptions, w.exemption)
+	r.mu.Unlock()
+
+	// The run goes on without the record, because its deletions may be what frees a full disk.
+	if err := w.f.BeginAttempt(record); err != nil {
+		r.log.Warn().Err(err).Str("task", cfg.Task).Msg("cannot record a run; after a crash, its deletions may need confirmation")
+	}
+}
+
+// recoverExemptions continues the exemptions that are recorded in the folder, and drops those of other folders.
+func (w *watcher) recoverExemptions() {
+	r := w.r
+	records, err := w.f.Attempts()
+	if err != nil {
+		r.log.Warn().Err(err).Msg("cannot read the record of an interrupted run; its deletions may need confirmation")
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := slices.DeleteFunc(r.changes.exemptions, func(e *exemption) bool { return e.f != w.f })
+	for _, record := range records {
+		if !slices.ContainsFunc(all, func(e *exemption) bool { return e.Fence == record.Fence }) {
+			all = append(all, &exemption{Attempt: record, f: w.f, recovered: true})
+		}
+	}
+	r.changes.exemptions = all
+}
+
+// markExempt marks the deletions that are exempt, and removes and returns the exemptions that are over. whole is as in markRuns.
+func (w *watcher) markExempt(whole time.Time) (over []*exemption) {
+	r := w.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.changes.exemptions = slices.DeleteFunc(r.changes.exemptions, func(e *exemption) bool {
+		isPending := false
+		for path, s := range w.seen {
+			_, wasWaiting := slices.BinarySearch(e.Waiting, path)
+			isOpen := !e.closed && e.f == w.f
+			if isOpen && s.Gone && !wasWaiting && s.exempt == nil {
+				s.exempt = e
+			}
+			isPending = isPending || s.exempt == e
+		}
+
+		hasEnded := e.recovered || !e.ended.IsZero()
+		e.closed = e.closed || hasEnded && whole.After(e.ended)
+		if e.closed && !isPending {
+			over = append(over, e)
+		}
+		return e.closed && !isPending
+	})
+	return over
+}
+
+// endExemption reports a mass deletion, and deletes the run's record.
+func (w *watcher) endExemption(e *exemption) {
+	r := w.r
+	text := r.massDeletion(e.Task, e.Fence)
+
+	// A direct task has said that it may delete files, so only its output mentions them.
+	if text != "" && !e.Direct {
+		r.noteEvent(api.WarnLibraryEmptied, text)
+	}
+	// Flush has written the output of any other run.
+	if text != "" && e.recovered && r.libs.cfg.Note != nil {
+		r.libs.cfg.Note(e.Fence, "library "+r.name+": "+text)
+	}
+
+	if err := w.f.EndAttempt(e.Fence); err != nil {
+		r.log.Warn().Err(err).Str("task", e.Task).Msg("cannot delete the record of a run")
+	}
+}
+
+// massDeletion says how to restore the files whose deletion this folder has published since a run was claimed. It returns "" unless they
+// are so many that they would otherwise have needed confirmation. The text begins with a time, so that later ones sort last.
+func (r *replica) massDeletion(task string, fence uint64) string {
+	v := r.libs.cfg.Node.View()
+	disk := r.diskNumber()
+
+	var gone []string
+	var first fsm.Stamp
+	for row := range v.FilesSince(r.id, fence) {
+		is, there := row.Present()
+		foundHere := strings.HasPrefix(is.By, "node:") && fileOf(row).From == disk
+		if there || !foundHere || folder.IsDirEntry(row.Path) {
+			continue
+		}
+		if len(gone) == 0 {
+			first = is.At
+		}
+		gone = append(gone, row.Path)
+	}
+
+	row := v.LibraryByID(r.id)
+	if row == nil || len(gone) < manyGone || len(gone) <= row.Files {
+		return ""
+	}
+
+	at := first.Time().Add(-time.Second).UTC().Format(time.RFC3339)
+	return fmt.Sprintf("after %s, %d files were deleted during task %q; to return their whole folder to that time, run "+
+		"usher file restore %s --at %[1]s", at, len(gone), task, shellWord(path.Join(r.name, commonDir(gone))))
+}
+
+// commonDir returns the deepest directory that contains all of some paths, or ".".
+func commonDir(paths []string) string {
+	dir := path.Dir(paths[0])
+	for _, name := range paths {
+		for dir != "." && !strings.HasPrefix(name, dir+"/") {
+			dir = path.Dir(dir)
+		}
+	}
+	return dir
+}
+
+// shellWord quotes a path for a command line, if it needs that.
+func shellWord(text string) string {
+	if strings.Trim(strings.ToLower(text), "abcdefghijklmnopqrstuvwxyz0123456789/._-") == "" {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}

@@ -249,7 +249,8 @@ func TestClusterFileChangesOnlyWhatDiffers(t *testing.T) {
 			{"first grant", "grants: {a: {application: a, path: /, to: anyone}}", "update applications/a, add grants/a", false},
 			{"reverse a chain", "tasks: {load: {document: d, triggers: 'after \"a report\"'}, a report: {document: d, every: 1h}}",
 				"update tasks/a report, update tasks/load", false},
-			{"prune a chain, and no other section", "tasks: {}", "remove tasks/a report, remove tasks/load, remove tasks/tidy", true},
+			{"prune a chain, and no other section", "tasks: {}",
+				"remove tasks/a report, remove tasks/import, remove tasks/load, remove tasks/tidy", true},
 		} {
 			if got := s.applyFile(api.ClusterApply{File: []byte(c.file), Prune: c.prune}); got != c.want {
 				t.Errorf("%s: got %q, want %q", c.name, got, c.want)

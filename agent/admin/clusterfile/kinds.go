@@ -372,6 +372,9 @@ func putTask(p *planner, name string, in taskEntry) error {
 	}
 	var cmd fsm.Command = &fsm.PutTask{Task: row}
 	if writes := taskspec.Writes(in.Writes); len(writes) > 0 {
+		if err := taskspec.CheckLevel(writes, p.before.FeatureLevel()); err != nil {
+			return err
+		}
 		cmd = &fsm.PutWritingTask{Task: row, Writes: writes}
 	}
 	if err := p.do(cmd); err != nil || in.Paused == nil {

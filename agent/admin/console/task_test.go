@@ -180,3 +180,16 @@ func TestUploadIsRefusedUnreadIfTheCallerLacksTheRole(t *testing.T) {
 		}
 	}
 }
+
+func TestTaskFormSetsHowATaskWrites(t *testing.T) {
+	for field, want := range map[string]string{"&writes=direct": "direct", "&writes=a/x%0D%0Ab/y": "a/x b/y", "&writes=": "", "": "none"} {
+		f, _, saved := savedTasks(t, testCluster(), "import")
+		was := api.TaskSpec{Program: "import", Every: api.Duration(time.Hour), Writes: []string{"none"}}
+		f["GET /v1/tasks/import"] = api.Task{Name: "import", TaskSpec: was}
+
+		visitPage(t, f, "POST", "/console/tasks/import/edit", "key=k&does=program&what=import&every=1h"+field)
+		if got := strings.Join(saved.Writes, " "); got != want || saved.Program != "import" {
+			t.Errorf("the form with %q saves %+v, want the writes %q", field, saved, want)
+		}
+	}
+}

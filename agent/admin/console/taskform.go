@@ -76,6 +76,10 @@ func taskDialog(v *request) (*dialog, error) {
 			Name: "triggers", Label: v.T("Other triggers"), Kind: "area", Value: strings.Join(t.Triggers, "\n"), Hint: "after nightly",
 			Help: v.T("One per line, e.g. after nightly; after nightly failed; external."),
 		},
+		{
+			Name: "writes", Label: v.T("Output files"), Kind: "area", Value: strings.Join(t.Writes, "\n"), Hint: "documents/exports/*",
+			Help: v.T("One pattern per line. Enter direct for an importer in a writable library, or none."),
+		},
 		{Name: "tag", Label: v.T("Required node tag"), Value: t.Tag, Hint: v.T("any node"), Offer: offerTags},
 		{Name: "attempts", Label: v.T("Attempts"), Value: attempts, Hint: "3"},
 		{Name: "timeout", Label: v.T("Timeout per attempt"), Value: timeout, Hint: "1h"},
@@ -127,6 +131,9 @@ func (v *request) taskSpec(form url.Values) (api.TaskSpec, error) {
 	}
 	t.Cron, t.Tag, t.Zone = strings.TrimSpace(form.Get("cron")), strings.TrimSpace(form.Get("tag")), strings.TrimSpace(form.Get("zone"))
 	t.Triggers = lines(form.Get("triggers"))
+	if form.Has("writes") {
+		t.Writes = lines(form.Get("writes"))
+	}
 	if form.Has("not_while") {
 		t.Overlap, t.Missed, t.Spread = form.Get("overlap"), form.Get("missed"), form.Get("spread")
 		t.NotWhile, t.Labels = lines(form.Get("not_while")), words(form.Get("labels"))

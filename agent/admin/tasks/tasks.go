@@ -171,6 +171,9 @@ func (h *handlers) putTask(c *rest.Call, in api.TaskSpec) (api.Task, error) {
 		return api.Task{}, rest.Invalid(err.Error(), "")
 	}
 	if writes := taskspec.Writes(in.Writes); len(writes) > 0 {
+		if err := taskspec.CheckLevel(writes, c.Backend().View().FeatureLevel()); err != nil {
+			return api.Task{}, rest.Invalid(err.Error(), "")
+		}
 		return h.changeTask(c, &fsm.PutWritingTask{Task: row, If: c.Condition.Match, Writes: writes})
 	}
 	return h.changeTask(c, &fsm.PutTask{Task: row, If: c.Condition.Match})

@@ -96,6 +96,8 @@ func germanConsoleTasks() map[string]string {
 		"Other triggers":                        "Weitere Auslöser",
 		"Output":                                "Ausgabe",
 		"Output files":                          "Ausgabedateien",
+		"One pattern per line. Enter direct for an importer in a writable library, or none.": "Ein Muster pro Zeile. " +
+			"Geben Sie direct für einen Import in einer beschreibbaren Bibliothek ein, oder none.",
 		"Pause":                                 "Anhalten",
 		"Pause %s?":                             "%s anhalten?",
 		"Pause all":                             "Alle anhalten",

@@ -23,6 +23,7 @@ tasks:
     labels: [010, no]
     writes: documents/*.qvd
   tidy: {program: tidy, every: 24h}
+  import: {program: import, every: 24h, writes: direct}
 grants:
   sales: {application: hr, document: "*", to: [user:ada, group:staff]}
   reports: {path: /reports/*, to: signed-in}

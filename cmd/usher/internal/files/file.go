@@ -122,7 +122,7 @@ func fileList(c *command.Call) error {
 	return c.PrintState(l, l.Meta, func(o *output.Printer) {
 		var rows [][]string
 		for _, f := range l.Items {
-			rows = append(rows, []string{f.Path, sizeOf(f), output.Time(f.At), f.By, strconv.FormatUint(f.Revision, 10)})
+			rows = append(rows, []string{f.Path, sizeOf(f), output.Time(f.At), publisherOf(f), strconv.FormatUint(f.Revision, 10)})
 		}
 		o.Table([]string{"FILE", "SIZE", "PUBLISHED", "BY", "REVISION"}, rows)
 	})
@@ -138,6 +138,16 @@ func folderList(c *command.Call, library, folder string) error {
 	return command.PrintList(c, list, []string{"FILE OR FOLDER", "FILES", "SIZE", "PUBLISHED", "BY"}, func(e api.Entry) []string {
 		return []string{e.Path, strconv.Itoa(e.Files), sizeOf(api.File{Size: e.Size, Deleted: e.Deleted}), output.Time(e.At), e.By}
 	})
+}
+
+// publisherOf returns who has published a version. It shows a node by its name, unless that node no longer has the version's disk.
+func publisherOf(f api.File) string {
+	for _, n := range f.Nodes {
+		if f.By == "node:"+string(n.ID) {
+			return "node:" + output.NodeName(n)
+		}
+	}
+	return f.By
 }
 
 func sizeOf(f api.File) string {
@@ -165,7 +175,7 @@ func fileHistory(c *command.Call) error {
 		var rows [][]string
 		for _, f := range all.Items {
 			rows = append(rows, []string{
-				strconv.FormatUint(f.Revision, 10), sizeOf(f), output.Time(f.At), f.By, output.NodeNames(f.Nodes, ", "),
+				strconv.FormatUint(f.Revision, 10), sizeOf(f), output.Time(f.At), publisherOf(f), output.NodeNames(f.Nodes, ", "),
 			})
 		}
 		o.Table([]string{"REVISION", "SIZE", "PUBLISHED", "BY", "ON"}, rows)

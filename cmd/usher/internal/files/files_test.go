@@ -211,3 +211,12 @@ func TestTemporaryFilePatternsKeepDependencyLockFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestPublishingNodeIsShownByItsName(t *testing.T) {
+	nodes := []api.Ref{{ID: "aaaa", Name: "n1"}, {ID: "bbbb", Name: "n2"}}
+	for by, want := range map[string]string{"node:bbbb": "node:n2", "node:cccc": "node:cccc", "task:load": "task:load"} {
+		if got := publisherOf(api.File{By: by, Nodes: nodes}); got != want {
+			t.Errorf("publisherOf(%s) = %s, want %s", by, got, want)
+		}
+	}
+}

@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -26,7 +27,8 @@ func taskFlags() []cli.Flag {
 	return []cli.Flag{
 		command.StringFlag("document", "DOCUMENT", "name of the document to reload, at most 128 bytes"),
 		command.RepeatedFlag("writes", "LIBRARY/PATH",
-			"library file that the task writes, with the wildcards * and ?, or none (default: the document, if it is in a library)"),
+			"library file that the task writes, with the wildcards * and ?; direct, to write in writable libraries as a person does; "+
+				"or none (default: the document, if it is in a library)"),
 		command.StringFlag("url", "URL", "URL to call instead of reloading a document"),
 		command.StringFlag("method", "METHOD", "HTTP method (default GET, or POST with --body)"),
 		command.RepeatedFlag("header", "NAME:VALUE", "HTTP header; ${secret:NAME} is replaced with a secret from usher secret set"),
@@ -102,12 +104,38 @@ func taskAdd(c *command.Call) error {
 			fmt.Fprintln(c.Stderr, "warning: no engine can run this reload now: see usher node list, and the task's --engine and --tag")
 		}
 	}
+	return printSavedTask(c, t)
+}
+
+// printSavedTask prints a task that was added or changed, and says what its runs mean for people's changes.
+func printSavedTask(c *command.Call, t api.Task) error {
+	if t.Program != "" {
+		// The task is saved, so a caller who may not list the libraries only misses the note.
+		if all, err := command.ListAll(c, c.API.Libraries); err == nil {
+			if effect := effectOnPeople(t.Writes, all.Items); effect != "" {
+				fmt.Fprintf(c.Stderr, "note: %s; to avoid that, use --writes direct, or declare files in a library that is not writable\n", effect)
+			}
+		}
+	}
 	return taskPrint(c, t, previewedDueTimes)
 }
 
+// effectOnPeople says how a program with these write patterns affects other changes in writable libraries, or returns "".
+func effectOnPeople(writes []string, libraries []api.Library) string {
+	for _, l := range libraries {
+		switch {
+		case l.Mode != fsm.ModeFolder:
+		case len(writes) == 0:
+			return "while this task runs, its node holds back people's changes in writable libraries, and those can fail the run"
+		case slices.ContainsFunc(writes, func(w string) bool { return strings.HasPrefix(w, l.Name+"/") }):
+			return "a failed run also undoes what people on its node have changed in the declared files of library " + l.Name
+		}
+	}
+	return ""
+}
+
 func taskSet(c *command.Call) error {
-	show := func(c *command.Call, t api.Task) error { return taskPrint(c, t, previewedDueTimes) }
-	tasks := command.NewResource(c, "task", c.API.Task, c.API.PutTask, c.API.RemoveTask, show)
+	tasks := command.NewResource(c, "task", c.API.Task, c.API.PutTask, c.API.RemoveTask, printSavedTask)
 	t, err := tasks.Fetch()
 	if err != nil {
 		return err

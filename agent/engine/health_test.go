@@ -287,18 +287,26 @@ func TestEngineWithoutAnAddressOrARouteIsDeadLikeASilentOne(t *testing.T) {
 	for _, failure := range []error{&net.DNSError{Err: "no such host", IsNotFound: true}, syscall.ENETUNREACH} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeEngine(t)
-			f.serve(status(200))
-			defer f.stop()
-			e := f.engine(nil)
+			far := f.net.Host("far", "10.0.0.2")
+			ln, err := f.host.Listen(t.Context(), "tcp", "10.0.0.1:3838")
+			testkit.OK(t, err)
+			srv := &http.Server{Handler: status(200)}
+			go func() { _ = srv.Serve(ln) }()
+			defer func() { _ = srv.Close() }()
+
 			var fails atomic.Bool
-			dial := e.dial
-			e.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 				if fails.Load() {
 					return nil, failure
 				}
-				return dial(ctx, network, addr)
+				return far.DialContext(ctx, network, addr)
 			}
+			cfg, err := ParseFlag("fake=http://10.0.0.1:3838")
+			testkit.OK(t, err)
+			e, err := New(cfg, Options{Dial: dial})
+			testkit.OK(t, err)
 			defer run(t, e)()
+			wantHealth(t, e, peer.Healthy)
 
 			fails.Store(true)
 			time.Sleep(15 * time.Second)

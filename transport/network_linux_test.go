@@ -80,3 +80,33 @@ func TestDeliversTellsASlowPeerFromABrokenConnection(t *testing.T) {
 		}
 	}
 }
+
+func TestDeliversAcceptsAFullReceiveWindow(t *testing.T) {
+	ln, err := System{}.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	testkit.OK(t, err)
+	defer ln.Close()
+	raw, err := net.Dial("tcp", ln.Addr().String())
+	testkit.OK(t, err)
+	defer raw.Close()
+	there, err := ln.Accept()
+	testkit.OK(t, err)
+	defer there.Close()
+
+	isFull := func(fd int) bool {
+		_, _ = unix.Write(fd, make([]byte, 1<<20)) // The socket does not block, and may have no room.
+		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+		return err == nil && info.Snd_wnd == 0 && info.Unacked == 0 && info.Retransmits == 0
+	}
+	// The kernel has no event for this. The limit only guards against a hang.
+	for limit := time.After(time.Minute); !checkSocket(raw, isFull); {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-limit:
+			t.Fatal("the peer's window has not filled")
+		}
+	}
+
+	if !socketDelivers(raw) {
+		t.Error("Delivers = false for a peer whose window is full, want true")
+	}
+}

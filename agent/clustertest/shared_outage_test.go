@@ -148,6 +148,11 @@ func TestRequestsWaitWhileAServerIsSilent(t *testing.T) {
 					time.Sleep(time.Second)
 					requests.Go(func() { c.wantServer("during the silence", b, tt.server) })
 				}
+				requests.Go(func() {
+					if got := b.Post("/", strings.Repeat("x", 100<<10)); got.status != http.StatusOK || got.Node != tt.server {
+						t.Errorf("an upload got %v from %q, want the response of %s", got, got.Node, tt.server)
+					}
+				})
 				requests.Wait()
 				if failedWrites != tt.wantFailedWrites {
 					t.Errorf("%d writes have failed, want %d, because one that was sent must not be repeated", failedWrites, tt.wantFailedWrites)
@@ -156,6 +161,23 @@ func TestRequestsWaitWhileAServerIsSilent(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWebSocketOutlastsTheSilenceOfTheOnlyServer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 1)
+		c.share()
+		ws, _ := c.userOn("wiki", c.Node(1)).dialEcho()
+		defer ws.CloseNow()
+
+		c.Net.Isolate(c.servers[0].node.Host)
+		time.Sleep(time.Minute)
+		c.Net.HealAll()
+		if !echoes(t, ws) {
+			t.Error("the WebSocket has ended, want it open, because its user had nowhere else to go")
+		}
+	})
 }
 
 func TestServersCertificateWarnsBeforeItExpires(t *testing.T) {

@@ -150,6 +150,40 @@ func TestSessionAtSeveralDoorsCountsOnceAndEndsEverywhere(t *testing.T) {
 	})
 }
 
+func TestSessionThatOpensAtItsDoorTakesOnePlace(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 1)
+		c.spec.Settings = map[string]string{"engine.max_sessions": "4"}
+		c.share()
+		_, other := c.owner()
+		for i := range 6 {
+			got := c.user(other).Post("/", strings.Repeat("x", 100<<10))
+			if admitted := got.status == http.StatusOK; admitted != (i < 4) {
+				t.Errorf("user %d got %v, want only the first four admitted", i+1, got)
+			}
+			time.Sleep(400 * time.Millisecond)
+		}
+	})
+}
+
+func TestIdleSessionsStayListedWhileOnlyTheirRouteFails(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 1)
+		c.share()
+		_, other := c.owner()
+		c.userOn("wiki", other)
+
+		c.Net.Cut(other.Host, c.servers[0].node.Host)
+		time.Sleep(time.Minute)
+		if all := c.sessionsAt(other); len(all) != 1 {
+			t.Errorf("the sessions are %+v, want one", all)
+		}
+		c.Net.HealAll()
+	})
+}
+
 func TestEndedSessionsOfSharedServerDoNotCount(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(c *sharedCluster){
@@ -157,6 +191,23 @@ func TestEndedSessionsOfSharedServerDoNotCount(t *testing.T) {
 			c.servers[0].down()
 			time.Sleep(12 * time.Second)
 			c.servers[0].up()
+		},
+		"a restart while the owner is down": func(c *sharedCluster) {
+			owner, _ := c.owner()
+			owner.Stop()
+			c.servers[0].down()
+			time.Sleep(12 * time.Second)
+			c.servers[0].up()
+			owner.Start()
+		},
+		"an order while a node is down": func(c *sharedCluster) {
+			c.Node(3).Stop()
+			c.WaitCentral()
+			for _, s := range c.sessionsAt(c.Node(1)) {
+				testkit.OK(c.T, c.Node(1).API().CloseSession(c.T.Context(), s.ID))
+			}
+			time.Sleep(5 * time.Second)
+			c.Node(3).Start()
 		},
 		"a removal of the application": func(c *sharedCluster) {
 			testkit.OK(c.T, c.Node(1).API().RemoveApplication(c.T.Context(), "wiki"))
@@ -167,13 +218,15 @@ func TestEndedSessionsOfSharedServerDoNotCount(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := newSharedCluster(t, 2, 1)
+				c := newSharedCluster(t, 3, 1)
 				c.spec.Settings = map[string]string{"engine.max_sessions": "2"}
 				c.share()
 				b := c.userOn("wiki", c.Node(1))
 				c.userOn("wiki", c.Node(2))
+				time.Sleep(3 * time.Second)
 
 				end(c)
+				c.Settle()
 				c.awaitRoutes()
 				time.Sleep(4 * time.Second)
 				if got := c.enginesAt(c.Node(1))[0].Sessions; got != 0 {

@@ -4,10 +4,12 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -426,4 +428,12 @@ func TestExpiredSignInIsRecorded(t *testing.T) {
 			t.Errorf("the WebSocket has ended: %t, with the records %q; want sign-in-expired", ended(), got.reasons())
 		}
 	})
+}
+
+func TestTimeoutAfterAnICMPErrorIsAStall(t *testing.T) {
+	for _, cause := range []error{syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.ENETUNREACH} {
+		if got := endingOf(os.NewSyscallError("read", cause)); got != ending.Stalled {
+			t.Errorf("endingOf(%v) = %v, want stalled", cause, got)
+		}
+	}
 }

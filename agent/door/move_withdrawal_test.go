@@ -187,8 +187,8 @@ func TestMoveWaitingForSeatIsCanceledOnlyIfThatAttemptIsWithdrawn(t *testing.T) 
 
 func TestNewOwnerKnowsWhySessionMoved(t *testing.T) {
 	for why, happens := range map[placement.Reason]func(*testCluster, *node){
-		placement.NodeLost: func(s *testCluster, n *node) { s.gossip(n, peer.StatusLeft) },
-		placement.Dead:     func(_ *testCluster, n *node) { n.engine.die(); time.Sleep(6 * time.Second) },
+		session.AgentStopped: func(s *testCluster, n *node) { s.gossip(n, peer.StatusLeft) },
+		placement.Dead:       func(_ *testCluster, n *node) { n.engine.die(); time.Sleep(6 * time.Second) },
 	} {
 		for at := range 3 {
 			bubble(t, 3, func(s *testCluster) {
@@ -198,7 +198,7 @@ func TestNewOwnerKnowsWhySessionMoved(t *testing.T) {
 					t.Errorf("sessions before the move: %+v, want one that has not moved", l)
 				}
 				happens(s, owner)
-				if s.nodes[at] == owner && why == placement.NodeLost {
+				if s.nodes[at] == owner && why == session.AgentStopped {
 					return // users cannot reach that door
 				}
 				moved := time.Now()

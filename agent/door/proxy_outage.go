@@ -60,26 +60,6 @@ func (x *exchange) awaitEngine(ctx context.Context, b balancer.Binding, f *sessi
 	return f
 }
 
-// holdUpload delays an upload while this node finds that a shared engine may be restarting, and reports whether it has. The other routes
-// seem to work until their next probe, and the upload could not be repeated once one of them has refused it.
-func (x *exchange) holdUpload(ctx context.Context, engine string) (held bool) {
-	e := x.d.owner.Engines()[engine]
-	if e == nil || !x.body.streamed() {
-		return false
-	}
-
-	mayRestart := func() bool {
-		health, since := e.Health()
-		lasts := x.d.cfg.Now().Sub(since)
-		return health == peer.Dead && lasts < x.set.Place.FailAfter || health == peer.Unhealthy && lasts < returnNoticed
-	}
-	until := x.d.cfg.Now().Add(x.set.Place.FailAfter + returnNoticed)
-	for mayRestart() && x.d.routes().WorksElsewhere(engine, x.d.cfg.Self) && x.d.cfg.Now().Before(until) && pause(ctx, enginePause) {
-		held = true
-	}
-	return held
-}
-
 // outages holds since when new users have found all engines of an application down. The zero value is ready to use.
 type outages struct {
 	since sync.Map // a time.Time for each name of an application
@@ -136,18 +116,19 @@ func isOpen(c placement.Candidate) bool {
 	return open
 }
 
-// cutSilentEngines ends the requests that wait for an engine whose machine is gone, if they can be served elsewhere. Otherwise they keep
-// waiting, because the network may return (ADR 0107).
-func (d *Door) cutSilentEngines() {
-	for name, e := range d.owner.Engines() {
-		health, since := e.Health()
-		if health != peer.Dead || !e.IsSilent() {
-			continue
-		}
+// hasAlternative reports whether the users of a dead local engine can be served through another node, or are about to move to another
+// engine. If not, what they have open on a silent engine stays, because the network may return (ADR 0107).
+func (d *Door) hasAlternative(e *session.LocalEngine) bool {
+	set := d.settings().OfEngine(e.Name())
+	_, since := e.Health()
+	mayMove := d.cfg.Now().Sub(since) >= set.Place.FailAfter && slices.ContainsFunc(d.enginesOf(set), isOpen)
+	return mayMove || d.routes().WorksElsewhere(e.Name(), d.cfg.Self)
+}
 
-		set := d.settings().OfEngine(name)
-		mayMove := d.cfg.Now().Sub(since) >= set.Place.FailAfter && slices.ContainsFunc(d.enginesOf(set), isOpen)
-		if mayMove || d.routes().WorksElsewhere(name, d.cfg.Self) {
+// cutSilentEngines ends the requests that wait for an engine whose machine is gone.
+func (d *Door) cutSilentEngines() {
+	for _, e := range d.owner.Engines() {
+		if health, _ := e.Health(); health == peer.Dead && e.IsSilent() && d.hasAlternative(e) {
 			e.Pool.CutSilent(upstream.Outage{})
 		}
 	}

@@ -13,23 +13,44 @@ import (
 // A door sends its users to a shared engine itself, so that they depend on no other node. Only the request that opens a session goes
 // through the engine's owner (ADR 0115).
 
+// takesOwnRoutes reports whether an application's users take the route of their door.
+func takesOwnRoutes(dir *peers.Directory, set *Settings) bool {
+	// With recovery, a session's node keeps its saved states, and would restore one over newer work after each change of the route.
+	return len(dir.SharedRoutes()) > 0 && dir.FeatureLevel >= fsm.LevelOwnRoutes && set.Session.SaveEvery == 0
+}
+
 // ownRoute returns this node's route to e if e is shared and the route should carry this door's users, and otherwise "".
 func (d *Door) ownRoute(dir *peers.Directory, e peer.EngineID, set *Settings) peer.EngineID {
-	// With recovery, a session's node keeps its saved states, and would restore one over newer work after each change of the route.
-	if len(dir.SharedRoutes()) == 0 || dir.FeatureLevel < fsm.LevelOwnRoutes || set.Session.SaveEvery > 0 {
+	if !takesOwnRoutes(dir, set) {
 		return ""
 	}
 	return dir.Routes.Through(d.cfg.Self, e.Name())
 }
 
+// routeToAwait returns this node's failing route to a shared engine if an upload should wait there, and otherwise "". It should unless
+// another route still works after this one has failed for long enough that all nodes have probed the engine since.
+func (x *exchange) routeToAwait(dir *peers.Directory, engine string) peer.EngineID {
+	self := x.d.cfg.Self
+	e := x.d.owner.Engines()[engine]
+	if e == nil || !takesOwnRoutes(dir, x.set) || !dir.Routes.Has(engine) || dir.Nodes[self].State != peer.StateActive {
+		return ""
+	}
+
+	_, since := e.Health()
+	isAlone := x.d.cfg.Now().Sub(since) >= x.set.Place.FailAfter && dir.Routes.WorksElsewhere(engine, self)
+	if isAlone {
+		return ""
+	}
+	return e.ID
+}
+
 // firstRoute returns the route of the first attempt for b. It sets x.history if this node is about to adopt the session.
 func (x *exchange) firstRoute(ctx context.Context, b balancer.Binding) peer.EngineID {
-	held := x.holdUpload(ctx, b.Engine.Name())
 	dir := x.directory()
 	route := x.d.peers.Route(dir, b.Engine)
 	own := x.d.ownRoute(dir, b.Engine, x.set)
-	if held { // Only this node's own view of the engine is current.
-		own = peer.MakeEngineID(x.d.cfg.Self, b.Engine.Name())
+	if own == "" && x.body.streamed() {
+		own = x.routeToAwait(dir, b.Engine.Name())
 	}
 	if own == "" {
 		return route

@@ -37,18 +37,27 @@ func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailur
 		if f == nil {
 			return nil
 		}
-		if f.Refusal == session.RefusedDead && x.replayable(f) && x.holdUpload(ctx, b.Engine.Name()) {
-			f = x.awaitHome(ctx, b, x.try(ctx, b, nil))
-			if f == nil {
-				return nil
+
+		// The other routes seem to work until their next probes, and an upload could not be repeated once one of them has refused it.
+		// So it first waits here.
+		awaited := x.body.streamed() && b.Engine.Node() == x.d.cfg.Self && (f.Silent || f.Refusal == session.RefusedDead)
+		if awaited {
+			f = x.awaitEngine(ctx, b, f)
+			if f == nil || b.Opening() {
+				x.spare = nil
+				return f
 			}
 		}
+
 		// If no route is left now, the spare one still applies, because the attempt has relied on it instead of waiting for its own.
 		if next := x.nextRoute(tried); next != nil {
 			x.spare = next
 		}
 		if !mayReroute(f, x.spare) || !x.replayable(f) {
 			x.spare = nil
+			if awaited {
+				return f
+			}
 			return x.awaitEngine(ctx, b, f)
 		}
 		b.Engine, fastFailure = x.spare.Engine, nil

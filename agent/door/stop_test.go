@@ -62,6 +62,17 @@ func TestStatusPageReportsEngineHealth(t *testing.T) {
 	})
 }
 
+func TestRemovedNodeDoesNotWaitForLoadBalancers(t *testing.T) {
+	bubble(t, 1, func(s *testCluster) {
+		s.change(func(c *Settings) { c.ShutdownDelay = 10 * time.Second })
+		began := time.Now()
+		s.nodes[0].door.SetRemoved()
+		if err := s.nodes[0].door.Shutdown(s.t.Context()); err != nil || time.Since(began) >= time.Second {
+			s.t.Errorf("Shutdown = %v after %v, want it to end at once", err, time.Since(began))
+		}
+	})
+}
+
 func TestShutdownWaitsForLoadBalancersAndRequests(t *testing.T) {
 	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.ShutdownDelay = 10 * time.Second })

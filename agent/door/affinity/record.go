@@ -82,9 +82,11 @@ func (s *Store) Merge(records []Record) error {
 		switch {
 		case r.Deleted && old.engine == e.engine: // The entry may already name the engine to which the session has moved.
 			s.write(Name(r.Name), entry{})
+			s.noteDeleted(Name(r.Name))
+		case r.Repeated && !exists && s.deleted[Name(r.Name)] != 0: // The sender was away when the session ended.
 		case e.isLink() && old.open && time.Duration(e.used-old.used) <= CallTimeout:
 			// The search for a client key has renewed this link, just before the key got a session of its own.
-		case !r.Deleted && (!exists || r.replaces(time.Duration(e.used-old.used))):
+		case !r.Deleted && (!exists || r.replaces(old, time.Duration(e.used-old.used))):
 			s.write(Name(r.Name), e)
 		}
 	}
@@ -92,7 +94,8 @@ func (s *Store) Merge(records []Record) error {
 }
 
 // replaces reports whether the record replaces an entry, given how much later its use was. Uses that are closer than CallTimeout may be the
-// same one. A change then wins, and a repetition loses.
-func (r *Record) replaces(later time.Duration) bool {
-	return later > CallTimeout || !r.Repeated && later >= -CallTimeout
+// same one. A change then wins, and so does the end of the session, which the receiver may have missed. Other repetitions lose.
+func (r *Record) replaces(old entry, later time.Duration) bool {
+	ends := old.open && !r.Open && r.Session == nil
+	return later > CallTimeout || (!r.Repeated || ends) && later >= -CallTimeout
 }

@@ -77,6 +77,8 @@ const (
 	MaxTraces = 1 << 17
 	// pruneEvery is how often lapsed traces are removed. They stop applying on time anyway.
 	pruneEvery = time.Minute
+	// keepDeleted is how long a deletion is remembered. With the usual idle timeouts, a copy of the trace has long expired by then.
+	keepDeleted = 24 * time.Hour
 )
 
 // entry is a trace or a link. It contains one pointer, which all entries of an engine share.
@@ -97,6 +99,7 @@ type Store struct {
 
 	mu      sync.Mutex
 	entries map[Name]entry
+	deleted map[Name]int64 // when traces were deleted, so that a node that has missed that does not bring them back
 	pruned  time.Time
 	limit   int // MaxTraces and two for each open trace, as of the last pruning
 	journal journal
@@ -104,7 +107,7 @@ type Store struct {
 
 // Open returns the store with the traces in its file. It cannot fail: traces that cannot be read are lost, and logged.
 func Open(cfg Config) *Store {
-	s := &Store{cfg: cfg, entries: map[Name]entry{}, pruned: cfg.Now()}
+	s := &Store{cfg: cfg, entries: map[Name]entry{}, deleted: map[Name]int64{}, pruned: cfg.Now()}
 	s.load()
 	return s
 }
@@ -169,6 +172,13 @@ func (s *Store) Delete(name Name, engine string) {
 	defer s.mu.Unlock()
 	if e, ok := s.entries[name]; ok && (engine == "" || e.engine.Value() == engine) {
 		s.set(name, entry{})
+		s.noteDeleted(name)
+	}
+}
+
+func (s *Store) noteDeleted(name Name) {
+	if len(s.deleted) < MaxTraces {
+		s.deleted[name] = s.cfg.Now().UnixNano()
 	}
 }
 
@@ -268,6 +278,7 @@ func (s *Store) Prune() {
 		return
 	}
 	s.pruned, s.limit = now, MaxTraces
+	maps.DeleteFunc(s.deleted, func(_ Name, at int64) bool { return now.UnixNano()-at > int64(keepDeleted) })
 	cached := s.cachedLives()
 	before := len(s.entries)
 	for name, e := range s.entries {

@@ -155,14 +155,23 @@ func (e *LocalEngine) IsSilent() bool {
 // DropDead drops the sessions of engines that have been dead for engine.fail_after, whose users are now sent elsewhere.
 //
 // An engine that refuses connections may only have stopped listening, to let its users finish. Sessions that have something open there
-// therefore stay. If the process has exited, its machine closes those connections.
-func (o *Owner) DropDead() {
+// therefore stay. If the process has exited, its machine closes those connections. On a silent engine, they end only if
+// hasAlternative says that their users can continue elsewhere.
+func (o *Owner) DropDead(hasAlternative func(*LocalEngine) bool) {
 	for _, e := range o.Engines() {
 		if f := o.dead(e); f == nil || f.DeadFor < o.cfg.Limits(e.Name()).FailAfter {
 			continue
 		}
-		o.disconnect(o.table.drop(e, ending.EngineDead, !e.IsSilent()))
-		o.expireDropped(e)
+
+		endsConnections := e.IsSilent() && hasAlternative(e)
+		onlyThisRoute := o.routes().WorksElsewhere(e.Name(), o.cfg.Self)
+		switch {
+		case !onlyThisRoute:
+			o.disconnect(o.table.drop(e, ending.EngineDead, !endsConnections))
+			o.expireDropped(e)
+		case endsConnections: // The sessions have not ended, so they stay listed here until they take another route.
+			o.EndConnections(ending.EngineDead, func(engine string, _ netip.Addr) bool { return engine == e.Name() })
+		}
 	}
 }
 

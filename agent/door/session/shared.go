@@ -43,6 +43,9 @@ func (o *Owner) countRerouted() {
 		total := max(traced[name], shared.MostSessions(name, o.cfg.Self))
 		e.mu.Lock()
 		e.elsewhere = max(total-e.sessions, 0)
+		if shared.Has(name) { // A session that has opened through another node must not count again for its reservation.
+			maps.DeleteFunc(e.reserved, func(id ID, _ int64) bool { return o.HasOpenTrace(id, e.ID) })
+		}
 		e.mu.Unlock()
 	}
 }
@@ -95,9 +98,8 @@ func (o *Owner) dropRerouted() {
 // expireDropped makes the sessions of a dead shared engine stop counting, including those whose node has stopped. Their traces still
 // lead their users back to it.
 func (o *Owner) expireDropped(e *LocalEngine) {
-	shared := o.routes()
 	// With recovery, the sessions continue from their saved states.
-	if !shared.Has(e.Name()) || shared.WorksElsewhere(e.Name(), o.cfg.Self) || e.Recovers() {
+	if !o.routes().Has(e.Name()) || e.Recovers() {
 		return
 	}
 

@@ -3,9 +3,11 @@ package h2_test
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -233,6 +235,30 @@ func TestWebSocketPassesBytesAndClosesCleanly(t *testing.T) {
 
 // A client sends a last WebSocket message and resets the stream, as a browser does when its tab is closed. The handler starts reading
 // only ten seconds later, and must still receive the message.
+func TestWebSocketOfAVanishedClientEndsWithATimeout(t *testing.T) {
+	ended := make(chan error, 1)
+	handler := func(w http.ResponseWriter, _ *http.Request) {
+		nc, rw, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer nc.Close()
+		_, _ = io.WriteString(nc, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		_, err = io.ReadAll(rw)
+		ended <- err
+	}
+
+	withServer(t, handler, nil, func(u *frameClient) {
+		u.silent = true
+		u.head(1, false, ":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: /ws")
+		time.Sleep(5 * time.Minute)
+	})
+	if err := <-ended; !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("the WebSocket ended with %v, want a timeout", err)
+	}
+}
+
 func TestWebSocketDataStaysReadableAfterClientResetsStream(t *testing.T) {
 	var got []byte
 	handler := func(w http.ResponseWriter, _ *http.Request) {

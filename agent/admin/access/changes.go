@@ -57,6 +57,10 @@ func accessSettings(v fsm.View, application string) string {
 		projection.GrantNames(v).Document("A"), projection.GrantNames(v).User("A"))
 }
 
+// maxPairs limits the overlaps of a document and a path that are probed on one site. If each path lies in one document, there are fewer.
+// But if paths apply in all documents, every pair overlaps, and deciding them all would take minutes.
+const maxPairs = 2 * fsm.MaxGrants
+
 // comparison collects the differences between two states of a site.
 type comparison struct {
 	old, next  *site
@@ -64,6 +68,10 @@ type comparison struct {
 	changed    map[grant.Place]bool
 	affectsAll bool                    // a setting has changed, so unchanged patterns are affected too
 	claims     map[claim]grant.Pattern // with the normalized place
+
+	// These fields describe the site that is being probed.
+	spots map[grant.Place][]projection.Spot
+	pairs int // see maxPairs
 }
 
 // claim says that the users who match an entry, and also another one unless that is "", are newly admitted or refused at a place.
@@ -94,23 +102,31 @@ func (c *comparison) patterns(s *site) (documents, paths []grant.Pattern) {
 // probe compares the decisions on example requests for the addresses of one of the two sites.
 func (c *comparison) probe(s *site) {
 	documents, paths := c.patterns(s)
+	c.pairs = 0
+	c.spots = map[grant.Place][]projection.Spot{}
+	for _, p := range slices.Concat(documents, paths) {
+		c.spots[p.Place] = s.spots(p)
+	}
+
 	for _, p := range paths {
 		c.probePattern(s, p, paths, documents)
 	}
-
-	// A changed path has been combined with every document above.
-	paths = slices.DeleteFunc(paths, func(p grant.Pattern) bool { return c.changed[p.Place] })
 	for _, d := range documents {
 		c.probePattern(s, d, documents, paths)
 	}
 
 	// Any change of a grant can affect the addresses that no grant names.
 	for _, at := range s.visits(pathSpots("/", "/*")) {
-		isReserved := func(s *site) bool { return s.Grants() != nil && s.Grants().Reserves(&at.Access) }
-		if len(at.Access.Documents) == 0 && !isReserved(c.old) && !isReserved(c.next) {
+		if len(at.Access.Documents) == 0 && !c.isReserved(at) {
 			c.compare(grant.Pattern{}, at.Address)
 		}
 	}
+}
+
+// isReserved reports whether a request needs a grant for its path in either state.
+func (c *comparison) isReserved(at visit) bool {
+	reserves := func(s *site) bool { return s.Grants() != nil && s.Grants().Reserves(&at.Access) }
+	return reserves(c.old) || reserves(c.next)
 }
 
 // probePattern compares a pattern, if it is affected, and its overlap with each other one of its kind.
@@ -120,29 +136,55 @@ func (c *comparison) probePattern(s *site, affected grant.Pattern, sameKind, oth
 	}
 
 	for _, p := range sameKind {
-		if p.Encloses(affected) { // The affected pattern's own examples are in both.
+		overlaps := affected.Overlaps(p)
+		if len(overlaps) == 0 || p.Encloses(affected) { // In the second case, the affected pattern's own examples are in both.
 			continue
 		}
+
 		var spots []projection.Spot
-		for _, both := range affected.Overlaps(p) {
+		for _, both := range overlaps {
 			spots = append(spots, s.spots(both.In(s.Names))...)
 		}
+		own := s.visits(spots)
+		c.compareIn(p, own, sameKind)
 
-		// A request can need a grant of each kind. The change may then affect only the users of the other one.
-		for _, own := range slices.Clone(spots) {
-			for _, other := range otherKind {
-				spots = append(spots, own.Within(s.spots(other))...)
-			}
+		// A request can need a grant of each kind. The change may then affect only the users of the other one. But examples that need
+		// only one kind have shown everyone who is affected, unless a setting has changed what requests need.
+		needsBoth := func(at visit) bool {
+			return len(at.Access.Documents) > 0 && c.isReserved(at) || !p.Contains(&at.Access)
 		}
+		if !c.affectsAll && len(own) > 0 && !slices.ContainsFunc(own, needsBoth) {
+			continue
+		}
+		for _, other := range otherKind {
+			c.compareIn(p, s.visits(c.within(spots, other)), sameKind)
+		}
+	}
+}
 
-		for _, at := range s.visits(spots) {
-			// If a narrower pattern has changed too, the difference belongs to that one.
-			isCause := func(other grant.Pattern) bool {
-				return c.changed[other.Place] && other.Contains(&at.Access) && p.Encloses(other)
-			}
-			if p.Contains(&at.Access) && !slices.ContainsFunc(sameKind, isCause) {
-				c.compare(p, at.Address)
-			}
+// within returns the parts of some spots that are in a pattern of the other kind. It returns none once it has found maxPairs overlaps.
+func (c *comparison) within(spots []projection.Spot, other grant.Pattern) (out []projection.Spot) {
+	if c.pairs == maxPairs {
+		return nil
+	}
+
+	for _, spot := range spots {
+		out = append(out, spot.Within(c.spots[other.Place])...)
+	}
+	if len(out) > 0 {
+		c.pairs++
+	}
+	return out
+}
+
+// compareIn compares the examples that are in a pattern. If a narrower pattern has changed too, the difference belongs to that one.
+func (c *comparison) compareIn(p grant.Pattern, examples []visit, sameKind []grant.Pattern) {
+	for _, at := range examples {
+		isCause := func(other grant.Pattern) bool {
+			return c.changed[other.Place] && other.Contains(&at.Access) && p.Encloses(other)
+		}
+		if p.Contains(&at.Access) && !slices.ContainsFunc(sameKind, isCause) {
+			c.compare(p, at.Address)
 		}
 	}
 }

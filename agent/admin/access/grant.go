@@ -96,18 +96,16 @@ func putGrant(c *rest.Call, in api.GrantSpec) (api.Grant, error) {
 	put := &fsm.PutGrant{Grant: row, If: c.Condition.Match}
 
 	// If the preview fails, the state machine rejects the command too, or returns the result of a repeated request.
-	var openings []api.Widening
+	var changes []api.AccessChange
 	if after, err := before.Preview(put); err == nil {
-		openings = grant.Openings(Changes(before, after, after.Grant(name).Application))
+		changes = Changes(before, after, after.Grant(name).Application)
 	}
-	if _, err := c.ProposeWidening(put, openings); err != nil {
+	if _, err := c.ProposeWidening(put, grant.Openings(changes)); err != nil {
 		return api.Grant{}, err
 	}
 
 	out, err := grantIn(c.View, name)
-	if err == nil {
-		out.Changes = Changes(before, c.View, out.Application)
-	}
+	out.Changes = changes
 	return out, err
 }
 

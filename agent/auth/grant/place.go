@@ -79,6 +79,14 @@ func (s *Set) Reserves(q *Request) bool { return s.nobody.namesPath(withoutSlash
 
 // Overlap returns a pattern with * and ? that matches only texts which both a and b match. It reports false if there is no such text.
 func Overlap(a, b string) (string, bool) {
+	// Most pairs differ before their first wildcard, and need no search.
+	isLiteral := func(c byte) bool { return c != '*' && c != '?' }
+	for i := 0; i < min(len(a), len(b)) && isLiteral(a[i]) && isLiteral(b[i]); i++ {
+		if a[i] != b[i] {
+			return "", false
+		}
+	}
+
 	failed := map[[2]int]bool{} // Without it, many wildcards would take exponential time.
 
 	var from func(a, b []rune) (string, bool)

@@ -104,7 +104,16 @@ func TestMistypedSignInAddressChangesNothing(t *testing.T) {
 		refuses("https://admin.crop.internal")
 
 		c.succeeds(n.API().UseProvider(ctx, "own", api.ProviderUse{URL: "https://proxy.corp.example"}))
-		c.succeeds(n.API().UseProvider(ctx, "own", api.ProviderUse{URL: "https://login.corp.internal"}))
+
+		for _, test := range [][2]string{{"admn", "nor an application has the host admn.corp.internal"}, {"admin", "!has the host"}} {
+			used, err := n.API().UseProvider(ctx, "own", api.ProviderUse{URL: "https://" + test[0] + ".corp.internal"})
+			testkit.OK(t, err)
+			expectText(t, test[0], used.Warnings, test[1])
+		}
+
+		setting, err := n.API().SetSetting(ctx, "sign_in.url", "https://admin.crop.internal")
+		testkit.OK(t, err)
+		expectText(t, "the setting", setting.Warnings, "creates a new root for admin.crop.internal")
 	})
 }
 

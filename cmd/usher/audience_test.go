@@ -142,6 +142,27 @@ func TestGrantThatMatchesNoRequestIsRefusedOrNotReportedAsWorking(t *testing.T) 
 	}
 }
 
+func TestProviderUseAsksAtATerminalAboutAHostThatOnlyARootCovers(t *testing.T) {
+	for host, want := range map[string]string{
+		"admn.corp.internal": "has the host admn.corp.internal", "Admin.corp.internal": "exit 0", "wiki.corp.internal": "exit 0",
+		"login.corp.internal": "exit 0", "proxy.example": "exit 0",
+	} {
+		f, server := newFixture(t), newFakeAPI(t)
+		wiki := api.Application{ApplicationSpec: api.ApplicationSpec{Hosts: []string{"wiki.corp.internal/sub/"}}}
+		server.on("GET /v1/applications", api.List[api.Application]{Items: []api.Application{wiki}})
+		server.on("GET /v1/ca/doors", api.List[api.PrivateCA]{Items: []api.PrivateCA{{Domain: "corp.internal"}}})
+		server.on("GET /v1/settings/export", api.Settings{
+			Settings: map[string]string{"api.host": "admin.corp.internal", "sign_in.url": "https://login.corp.internal"},
+		})
+		server.on("GET /v1/settings/sign_in.provider", api.Setting{Value: "corp"})
+		server.on("POST /v1/providers/corp/use", api.ProviderInUse{Name: "corp"})
+
+		f.Terminal.In = true
+		f.Stdin = strings.NewReader("n\n")
+		expectParts(t, host, runCommand(t, f, server, "provider", "use", "corp", "--url", "https://"+host+":29443"), []string{want}, nil)
+	}
+}
+
 func TestProviderUseAsksAtATerminalBeforeItSwitchesProviders(t *testing.T) {
 	const uses = "POST /v1/providers/corp/use"
 	for _, c := range []struct {

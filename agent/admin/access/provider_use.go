@@ -78,7 +78,8 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 		out.Callback = test.Callback
 	}
 	out.StartPage = projection.StartPage(after)
-	out.Warnings = slices.Concat(test.HostProblems, LocalUserWarnings(v, after), signInWarnings(after))
+	out.Warnings = slices.Concat(SignInHostWarnings(v, after, c.Now()), test.HostProblems, LocalUserWarnings(v, after),
+		signInWarnings(after))
 	if len(cmd.Pairs) > 0 {
 		c.RestartTimeout()
 		_, err = c.Propose(cmd)
@@ -118,37 +119,64 @@ func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 	return nil
 }
 
-// checkSignInHost returns an error if the second state needs a certificate for a sign-in host that the first one knows nothing of. Such a
-// host is usually mistyped, and would stop every new sign-in.
-func checkSignInHost(before, after fsm.View, doorTLS bool, now time.Time) error {
+// newSignInHost returns the sign-in host of the second state, if it needs a certificate and the first state has no use or certificate for
+// it. Such a host is usually mistyped, and would stop every new sign-in. Otherwise host is "". known lists the hosts that are in use.
+func newSignInHost(before, after fsm.View, now time.Time) (host string, known []string) {
 	u, err := url.Parse(fsm.SignInURL.In(after))
 	if err != nil {
-		return err
+		return "", nil
 	}
-	host := strings.ToLower(u.Hostname())
-	if !slices.Contains(after.HTTPSHosts(), host) {
-		return nil
-	}
+	host = strings.ToLower(u.Hostname())
 
-	known := before.HTTPSHosts()
+	known = before.HTTPSHosts()
 	for _, a := range before.Applications() {
 		known = append(known, a.HostNames()...)
 	}
-	if certs.Matches(known, host) || before.HasCertificate(host, fsm.StampOf(now)) || doorcerts.RootFor(before, host) != nil {
+	if !slices.Contains(after.HTTPSHosts(), host) || certs.Matches(known, host) || before.HasCertificate(host, fsm.StampOf(now)) {
+		return "", nil
+	}
+	return host, slices.Compact(slices.Sorted(slices.Values(known)))
+}
+
+// getsRoot reports whether the cluster creates a root for a host that no root covers.
+func getsRoot(v fsm.View, host string) bool {
+	return doorcerts.PrivateDomain(host) != "" && fsm.ACMEDirectory.In(v) == ""
+}
+
+// SignInHostWarnings points out a new sign-in host that gets its certificate from a private root, which accepts a mistyped name too.
+func SignInHostWarnings(before, after fsm.View, now time.Time) []string {
+	host, _ := newSignInHost(before, after, now)
+	if host == "" {
+		return nil
+	}
+
+	text := "neither the console nor an application has the host " + host + ": if it is mistyped, no one can sign in until you correct it"
+	switch {
+	case doorcerts.RootFor(before, host) != nil:
+		return []string{text}
+	case getsRoot(before, host):
+		return []string{text + "; the cluster creates a new root for " + host + ", which browsers do not trust yet"}
+	}
+	return nil
+}
+
+// checkSignInHost returns an error if the second state has a new sign-in host that not even a root covers.
+func checkSignInHost(before, after fsm.View, doorTLS bool, now time.Time) error {
+	host, known := newSignInHost(before, after, now)
+	if host == "" || doorcerts.RootFor(before, host) != nil {
 		return nil
 	}
 
 	// The cluster does not know the hosts of a proxy, of a door's own certificate or of the default application. They are accepted, unless
 	// the cluster would create a root for them.
 	mayBeServed := doorTLS || len(fsm.DoorTrustedNetworks.In(before)) > 0 || before.HTTPS(nil)
-	getsRoot := doorcerts.PrivateDomain(host) != "" && fsm.ACMEDirectory.In(before) == ""
-	if mayBeServed && !getsRoot {
+	if mayBeServed && !getsRoot(before, host) {
 		return nil
 	}
 
 	next := "if the name is right, first give it to the console with usher console --host " + host + ", or add a certificate for it"
 	if len(known) > 0 {
-		next = "check its spelling against " + excerpt.List(slices.Compact(slices.Sorted(slices.Values(known))), 10, ", ") + "; " + next
+		next = "check its spelling against " + excerpt.List(known, 10, ", ") + "; " + next
 	}
 	return refuseUse("neither the console, an application nor a certificate has the host "+host, next)
 }

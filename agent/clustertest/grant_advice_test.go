@@ -40,7 +40,13 @@ func TestGrantThatMissesItsRequestsWarnsWithThePatternThatWorks(t *testing.T) {
 		}{
 			{layout{}, "/index.php?title=Salaries", "add ?title={document} to door.document_patterns and grant the document Salaries"},
 			{layout{}, "/#/payroll/*", "browsers do not send the fragment"},
+			{layout{}, "/index.php?*", "not matched against the query ?*"},
+			{layout{}, "/index.php?*Payroll*", "use the path /index.php"},
+			{layout{}, "/index.php?Salaries", "use the path /index.php"},
+			{layout{}, "/wiki/?Salaries", "use the path /wiki/"},
 			{layout{}, "/report-202?/*", ""},
+			{layout{}, "/??/admin/*", ""},
+			{layout{}, "/*.xls?", ""},
 			{layout{}, "/usher/status", "the door passes no request"},
 			{layout{prefix: "/sub"}, "/vault/*", "use the path /sub/vault/*"},
 			{layout{prefix: "/sub", strip: true}, "/sub/vault/*", "use the path /vault/*"},

@@ -103,6 +103,7 @@ func (l layout) paths() []string {
 		all = append(all, l.mount()+path, l.mount()+path)
 	}
 	all = append(all, l.prefix+paths[0], l.prefix+paths[1], paths[0], l.prefix+"/index.php?title=Salaries", l.prefix+"/#/payroll/*")
+	all = append(all, l.mount()+"/index.php?*")
 	if l.ownHost {
 		all = append(all, "/admin/*", "/admin/*")
 	}

@@ -25,6 +25,10 @@ func (s *site) mismatch(g *fsm.Grant) string {
 	if g.Path == "" {
 		return grant.NeverMatches(s.v, g)
 	}
+	if query := grant.PlaceOf(g).LikelyQuery(); query != "" {
+		return fmt.Sprintf("grant %s misses %s, because grants are not matched against the query %s; use the path %s for all its pages",
+			g.Name, g.Path, query, strings.TrimSuffix(g.Path, query))
+	}
 
 	visits := s.visits(s.spots(grant.PlaceOf(g).In(s.Names)))
 	if len(visits) == 0 {

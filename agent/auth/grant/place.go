@@ -2,6 +2,7 @@ package grant
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -137,6 +138,19 @@ func overlapSteps(a, b []rune) (steps []overlapStep) {
 		return []overlapStep{{y, 1, 1}}
 	}
 	return nil
+}
+
+// queryStart finds a question mark that probably begins a query: before a *, or between a folder or a file's extension and a name. It
+// misses the wildcards in /??/admin/* and /*.xls?.
+var queryStart = regexp.MustCompile(`(\?\*.*)|(?:/|\.[[:alpha:]]+)(\?[^?/].*)`)
+
+// LikelyQuery returns the end of a path that looks like a query without a "=", such as ?Salaries, or "". Unlike the result of BeyondPath,
+// it is no reason to refuse a grant, because the wildcard may be meant.
+func (p Place) LikelyQuery() string {
+	if found := queryStart.FindStringSubmatch(p.Path); found != nil {
+		return found[1] + found[2]
+	}
+	return ""
 }
 
 // BeyondPath returns the query or the fragment that a pattern has, such as ?title=Salaries, or "". Grants are matched against neither. A

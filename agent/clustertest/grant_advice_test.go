@@ -137,6 +137,25 @@ func TestWiderGrantNamesWhatItOpensAndSucceedsForScripts(t *testing.T) {
 	})
 }
 
+func TestPathOfAnAppIsReservedBeforeItIsDeployed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newWikiWithPartners(t)
+		c.deployApps("sales")
+		c.setLayout(layout{documents: "/{document}", apps: true}, "signed-in")
+		c.grantWiki("all", api.GrantSpec{Document: "*", To: []string{"signed-in"}})
+		c.grantWiki("payroll", api.GrantSpec{Path: "/payroll/*", To: []string{"group:staff"}})
+
+		wide := api.GrantSpec{Application: "wiki", Path: "/*", To: []string{"signed-in"}}
+		_, err := c.Node(1).API().PutGrant(t.Context(), "wide", wide, api.Widen(api.WidenNever))
+		expectText(t, "a wider grant", err, "this opens /payroll/*, which grant payroll reserves, to every account")
+
+		c.grantWiki("wide", wide)
+		g := c.grantWiki("bonus", api.GrantSpec{Path: "/bonus/*", To: []string{"group:staff"}})
+		expectText(t, "a narrower grant", g.Warnings, "until an app bonus is deployed", "does not reserve /bonus/*")
+	})
+}
+
 func TestPathGrantInsideAClosedAppSaysWhatElseItNeeds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -17,7 +17,10 @@ import (
 
 // mismatch explains why a grant misses the requests that it was written for, and which pattern would match them. It returns "" if it
 // does not miss them.
-func (s *site) mismatch(g *fsm.Grant) string {
+func (s *site) mismatch(g *fsm.Grant) string { return cmp.Or(s.wrongPattern(g), s.missingApp(g)) }
+
+// wrongPattern is like mismatch, but accepts the paths of an app that is not deployed yet.
+func (s *site) wrongPattern(g *fsm.Grant) string {
 	never := "grant " + g.Name + " can never match: "
 	if why, next := grant.QueryAdvice(grant.PlaceOf(g)); why != "" {
 		return never + why + "; " + next
@@ -36,15 +39,26 @@ func (s *site) mismatch(g *fsm.Grant) string {
 			never, g.Path, g.Application))
 	}
 
-	app, isDeployed := s.appOf(visits[0])
+	_, isDeployed := s.appOf(visits[0]) // An app may have the same name as the prefix.
 	prefix := s.strippedFrom(g.Path)
-	switch {
-	case isDeployed: // It may have the same name as the prefix.
+	if isDeployed || prefix == "" {
 		return ""
-	case prefix != "":
-		return fmt.Sprintf("grant %s misses %s, because %s removes %s before grants are checked; use the path %s",
-			g.Name, g.Path, fsm.DoorStripPrefix, prefix, cmp.Or(g.Path[len(prefix):], "/"))
-	case app == "":
+	}
+	return fmt.Sprintf("grant %s misses %s, because %s removes %s before grants are checked; use the path %s",
+		g.Name, g.Path, fsm.DoorStripPrefix, prefix, cmp.Or(g.Path[len(prefix):], "/"))
+}
+
+// missingApp explains that the path of a grant is in an app that is not deployed. It returns "" for other grants.
+func (s *site) missingApp(g *fsm.Grant) string {
+	if g.Path == "" {
+		return ""
+	}
+	visits := s.visits(s.spots(grant.PlaceOf(g).In(s.Names)))
+	if len(visits) == 0 {
+		return ""
+	}
+	app, isDeployed := s.appOf(visits[0])
+	if app == "" || isDeployed {
 		return ""
 	}
 

@@ -71,7 +71,8 @@ type comparison struct {
 
 	// These fields describe the site that is being probed.
 	spots map[grant.Place][]projection.Spot
-	pairs int // see maxPairs
+	pairs int                  // see maxPairs
+	early map[grant.Place]bool // paths in apps that are not deployed yet, of which only openings are reported
 }
 
 // claim says that the users who match an entry, and also another one unless that is "", are newly admitted or refused at a place.
@@ -82,13 +83,21 @@ type claim struct {
 }
 
 // patterns returns the patterns of both states as a site reads them. It omits those that miss their requests there, because a statement
-// about them would be taken for one about these requests.
+// about them would be taken for one about these requests. It keeps the unchanged paths of apps that are not deployed yet, and records
+// them in c.early, because a wider grant must not open them silently.
 func (c *comparison) patterns(s *site) (documents, paths []grant.Pattern) {
 	documents = []grant.Pattern{grant.Everywhere().In(s.Names)}
 	seen := map[grant.Place]bool{grant.Everywhere(): true}
+	c.early = map[grant.Place]bool{}
+
 	for _, g := range slices.Concat(c.old.grants, c.next.grants) {
 		switch place := grant.PlaceOf(g); {
-		case seen[place] || s.mismatch(g) != "":
+		case seen[place] || s.wrongPattern(g) != "":
+		case s.missingApp(g) != "":
+			c.early[place] = true
+			if !c.changed[place] {
+				paths = append(paths, place.In(s.Names))
+			}
 		case place.Path != "":
 			paths = append(paths, place.In(s.Names))
 		default:
@@ -162,9 +171,10 @@ func (c *comparison) probePattern(s *site, affected grant.Pattern, sameKind, oth
 	}
 }
 
-// within returns the parts of some spots that are in a pattern of the other kind. It returns none once it has found maxPairs overlaps.
+// within returns the parts of some spots that are in a pattern of the other kind. It returns none once it has found maxPairs overlaps,
+// and none in an app that is not deployed.
 func (c *comparison) within(spots []projection.Spot, other grant.Pattern) (out []projection.Spot) {
-	if c.pairs == maxPairs {
+	if c.pairs == maxPairs || c.early[other.Place] {
 		return nil
 	}
 
@@ -199,6 +209,9 @@ func (c *comparison) compare(p grant.Pattern, address projection.Address) {
 
 	for _, entries := range c.onlyAdmittedBy(after, before) {
 		c.claims[claim{p.Place, entries[0], entries[1], true}] = p
+	}
+	if c.early[p.Place] { // No one loses an app that does not exist.
+		return
 	}
 	for _, entries := range c.onlyAdmittedBy(before, after) {
 		c.claims[claim{p.Place, entries[0], entries[1], false}] = p

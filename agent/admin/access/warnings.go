@@ -54,7 +54,7 @@ func grantWarnings(v fsm.View, s *site, g *fsm.Grant) []string {
 
 // advice points out the names in a grant that match nothing, and the other grants that limit its effect.
 func (s *site) advice(g *fsm.Grant) []string {
-	if s.mismatch(g) != "" { // Advice about its pattern would distract from that.
+	if s.wrongPattern(g) != "" { // Advice about its pattern would distract from that.
 		return unmatchedNames(s.v, g)
 	}
 	return slices.Concat(s.unmatchedPattern(g), unmatchedNames(s.v, g), s.otherGrantWarnings(g))

@@ -271,6 +271,20 @@ func TestCostOfCheckingForWiderAccessIsLinearInGrantsAndRules(t *testing.T) {
 	}
 }
 
+func TestRemovingAPathGrantWidensAccessUnlessItMatchesNoRequest(t *testing.T) {
+	for path, want := range map[string]bool{
+		"/index.php?title=Salaries": false, "/#/payroll/*": false,
+		"/vault/*": true, "/data/202?/month=01/*": true, "/C#/*": true, "/files/?*": true,
+	} {
+		before := newState(t,
+			&fsm.PutGrant{Grant: fsm.Grant{Name: "all", Document: "*", To: []string{"group:staff"}}},
+			&fsm.PutGrant{Grant: fsm.Grant{Name: "hr", Path: path, To: []string{"group:hr"}}})
+		if got := Widened(before, preview(t, before, &fsm.RemoveGrant{Name: "hr"})); (len(got) > 0) != want {
+			t.Errorf("removing the grant for %s widens %v, want a widening: %t", path, got, want)
+		}
+	}
+}
+
 func TestRemovingLocalUserWarnsIfDirectoryUserWouldInheritTheirRights(t *testing.T) {
 	allow := []string{"everybody"}
 	commands := []fsm.Command{

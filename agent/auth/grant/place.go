@@ -144,6 +144,9 @@ func overlapSteps(a, b []rune) (steps []overlapStep) {
 // misses the wildcards in /??/admin/* and /*.xls?.
 var queryStart = regexp.MustCompile(`(\?\*.*)|(?:/|\.[[:alpha:]]+)(\?[^?/].*)`)
 
+// addressEnd finds a query or a fragment that has no plausible reading as a pattern, unlike those of /202?/month=01/* and /C#/*.
+var addressEnd = regexp.MustCompile(`(/|\.[[:alpha:]]+)(\?\w+=|#!?/)`)
+
 // LikelyQuery returns the end of a path that looks like a query without a "=", such as ?Salaries, or "". Unlike the result of BeyondPath,
 // it is no reason to refuse a grant, because the wildcard may be meant.
 func (p Place) LikelyQuery() string {

@@ -341,9 +341,15 @@ func (p policy) unfencedPaths(next policy) []api.Widening {
 	}
 	var out []api.Widening
 	for _, g := range p.grants {
-		if g.Path == "" || slices.Contains(g.To, fsm.ToAnyone) || NeverMatches(p.View, g) != "" {
+		if g.Path == "" || slices.Contains(g.To, fsm.ToAnyone) {
 			continue
 		}
+
+		// A path that repeats a stripped prefix stays guarded, because the engine may have a folder or an app of that name.
+		if NeverMatches(p.View, g) != "" || addressEnd.MatchString(g.Path) {
+			continue
+		}
+
 		others := func(other *fsm.Grant) bool { return other.Reach != fsm.ReachPath && gains(g.To, other.To) }
 		if slices.ContainsFunc(p.movedTo(next, g.Path), unfenced) && slices.ContainsFunc(next.grants, others) {
 			out = append(out, api.Widening{

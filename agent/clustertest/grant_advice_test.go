@@ -39,6 +39,7 @@ func TestGrantThatMissesItsRequestsWarnsWithThePatternThatWorks(t *testing.T) {
 			path, want string // want is "" if the grant works
 		}{
 			{layout{}, "/index.php?title=Salaries", "add ?title={document} to door.document_patterns and grant the document Salaries"},
+			{layout{}, "/index.php?title=Salaries", "one page cannot be reserved under a grant for the whole application"},
 			{layout{}, "/#/payroll/*", "browsers do not send the fragment"},
 			{layout{}, "/index.php?*", "not matched against the query ?*"},
 			{layout{}, "/index.php?*Payroll*", "use the path /index.php"},
@@ -84,7 +85,7 @@ func TestGrantThatMissesItsRequestsWarnsWithThePatternThatWorks(t *testing.T) {
 		expectText(t, "a cluster file", plan.Warnings, "grant q can never match", "!now refused")
 
 		form := url.Values{"application": {"wiki"}, "path": {"/b?c=d"}, "to": {"user:cy"}}
-		expectText(t, "the console", c.consolePage("new-grant", form), "not matched against ?c=d", "!is saved")
+		expectText(t, "the console", c.consolePage("new-grant", form), "not matched against ?c=d", "cannot be reserved", "!is saved")
 		expectText(t, "the page of the grant", c.consolePage("people/grants/q", nil), "can never match", "!Who can open it")
 	})
 }

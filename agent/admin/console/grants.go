@@ -224,7 +224,8 @@ func (v *request) refuseQuery(spec api.GrantSpec) error {
 		name = "document"
 	}
 	return &fieldError{name, v.T("The grant would match no request, because grants are not matched against %s. Remove that part. "+
-		"If a query parameter names the page, add it to door.document_patterns, and grant the document.", beyond)}
+		"If a query parameter names the page, add it to door.document_patterns, and grant the document. "+
+		"One page cannot be reserved under a grant for the whole application.", beyond)}
 }
 
 // firstGrant requests confirmation of an application's first grant, and lists the documents that will become inaccessible.

@@ -171,7 +171,8 @@ func QueryAdvice(p Place) (why, next string) {
 	}
 	first, _, _ := strings.Cut(beyond, "&")
 	parameter, value, _ := strings.Cut(first, "=")
-	return why, fmt.Sprintf("use the path %s for all its pages, or add %s={document} to %s and grant the document %s",
+	return why, fmt.Sprintf("use the path %s for all its pages, or add %s={document} to %s and grant the document %s; one page cannot "+
+		"be reserved under a grant for the whole application, so also replace any such grant with grants for the other documents",
 		rest, parameter, settingPatterns, value)
 }
 

@@ -32,10 +32,11 @@ func germanConsoleUsers() map[string]string {
 		"Users sign in with the provider %s now. This change signs everyone out.": "" +
 			"Die Benutzer melden sich derzeit über den Anbieter %s an. Diese Änderung meldet alle ab.",
 		"The grant would match no request, because grants are not matched against %s. Remove that part. " +
-			"If a query parameter names the page, add it to door.document_patterns, and grant the document.": "" +
+			"If a query parameter names the page, add it to door.document_patterns, and grant the document. " +
+			"One page cannot be reserved under a grant for the whole application.": "" +
 			"Die Berechtigung würde auf keine Anfrage passen, weil Berechtigungen nicht mit %s verglichen werden. " +
 			"Entfernen Sie diesen Teil. Wenn ein Abfrageparameter die Seite benennt, nehmen Sie ihn in door.document_patterns auf " +
-			"und geben Sie das Dokument frei.",
+			"und geben Sie das Dokument frei. Unter einer Berechtigung für die ganze Anwendung lässt sich keine einzelne Seite reservieren.",
 
 		"Apps or documents":                      "Apps oder Dokumente",
 		"A grant for paths opens":                "Eine Berechtigung für Pfade öffnet",

@@ -174,7 +174,8 @@ func TestPathGrantInsideAClosedAppSaysWhatElseItNeeds(t *testing.T) {
 		expectText(t, "for anyone", g.Changes, "!anyone")
 
 		c.grantWiki("pages", api.GrantSpec{Path: "/report/*", To: []string{"group:staff"}})
-		c.grantWiki("public", api.GrantSpec{Document: "report", To: []string{"anyone"}})
+		g = c.grantWiki("public", api.GrantSpec{Document: "report", To: []string{"anyone"}})
+		expectText(t, "opening the document", grant.Summary(g.Changes), "admitted to /report/api/* in report: anonymous", "!to report:")
 		c.users[""].expect("after following the advice", "https://wiki.example/report/api/a", "200")
 		c.users["cy"].expect("after following the advice", "https://wiki.example/report/", "403")
 	})

@@ -189,6 +189,9 @@ func (c *teamCluster) isAbout(k claim, r wikiRequest) bool {
 	if k.entry == "anyone" { // Accounts have their own entry.
 		isUser = r.user == ""
 	}
+	if k.document != "" && k.path != "" {
+		return isUser && inDocuments && inPaths
+	}
 	return isUser && (inDocuments || inPaths || isUnnamed)
 }
 

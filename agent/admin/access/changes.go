@@ -127,7 +127,7 @@ func (c *comparison) probe(s *site) {
 	// Any change of a grant can affect the addresses that no grant names.
 	for _, at := range s.visits(pathSpots("/", "/*")) {
 		if len(at.Access.Documents) == 0 && !c.isReserved(at) {
-			c.compare(grant.Pattern{}, at.Address)
+			c.compare(grant.Pattern{}, "", at.Address)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func (c *comparison) probePattern(s *site, affected grant.Pattern, sameKind, oth
 			spots = append(spots, s.spots(both.In(s.Names))...)
 		}
 		own := s.visits(spots)
-		c.compareIn(p, own, sameKind)
+		c.compareIn(p, "", own, sameKind)
 
 		// A request can need a grant of each kind. The change may then affect only the users of the other one. But examples that need
 		// only one kind have shown everyone who is affected, unless a setting has changed what requests need.
@@ -166,7 +166,7 @@ func (c *comparison) probePattern(s *site, affected grant.Pattern, sameKind, oth
 			continue
 		}
 		for _, other := range otherKind {
-			c.compareIn(p, s.visits(c.within(spots, other)), sameKind)
+			c.compareIn(p, other.Path, s.visits(c.within(spots, other)), sameKind)
 		}
 	}
 }
@@ -188,33 +188,35 @@ func (c *comparison) within(spots []projection.Spot, other grant.Pattern) (out [
 }
 
 // compareIn compares the examples that are in a pattern. If a narrower pattern has changed too, the difference belongs to that one.
-func (c *comparison) compareIn(p grant.Pattern, examples []visit, sameKind []grant.Pattern) {
+// For path, see compare.
+func (c *comparison) compareIn(p grant.Pattern, path string, examples []visit, sameKind []grant.Pattern) {
 	for _, at := range examples {
 		isCause := func(other grant.Pattern) bool {
 			return c.changed[other.Place] && other.Contains(&at.Access) && p.Encloses(other)
 		}
 		if p.Contains(&at.Access) && !slices.ContainsFunc(sameKind, isCause) {
-			c.compare(p, at.Address)
+			c.compare(p, path, at.Address)
 		}
 	}
 }
 
-// compare records whom the doors treat differently at an address.
-func (c *comparison) compare(p grant.Pattern, address projection.Address) {
+// compare records whom the doors treat differently at an address. path, unless it is "", limits the claims about a document to that part.
+func (c *comparison) compare(p grant.Pattern, path string, address projection.Address) {
 	before, reached := c.old.visit(address)
 	after, reaches := c.next.visit(address)
 	if !reached || !reaches { // Grants do not decide whether an address leads to the application.
 		return
 	}
 
+	place := grant.Place{Document: p.Document, Path: cmp.Or(p.Path, path)}
 	for _, entries := range c.onlyAdmittedBy(after, before) {
-		c.claims[claim{p.Place, entries[0], entries[1], true}] = p
+		c.claims[claim{place, entries[0], entries[1], true}] = p
 	}
 	if c.early[p.Place] { // No one loses an app that does not exist.
 		return
 	}
 	for _, entries := range c.onlyAdmittedBy(before, after) {
-		c.claims[claim{p.Place, entries[0], entries[1], false}] = p
+		c.claims[claim{place, entries[0], entries[1], false}] = p
 	}
 }
 
@@ -284,7 +286,11 @@ func (c *comparison) isImplied(k claim) bool {
 		if other == k || other.admits != k.admits || !hasUsers {
 			continue
 		}
-		if other.place == k.place || mayBeWider && pattern.Encloses(c.claims[k]) {
+
+		isWhole := other.place == pattern.Place // It is not limited to a path in a document.
+		hasPlace := other.place == k.place || other.place == c.claims[k].Place
+		hasPath := k.place.Path != "" && other.place == grant.Place{Path: k.place.Path}
+		if hasPlace || hasPath || mayBeWider && isWhole && pattern.Encloses(c.claims[k]) {
 			return true
 		}
 	}
@@ -305,7 +311,7 @@ func (c *comparison) summary() (out []api.AccessChange) {
 		}
 		if change := &out[len(out)-1]; k.admits {
 			change.Admits = append(change.Admits, k.entry)
-			change.ReservedBy = c.reservedBy(k.place)
+			change.ReservedBy = c.reservedBy(c.claims[k].Place)
 		} else {
 			change.Refuses = append(change.Refuses, k.entry)
 		}

@@ -48,9 +48,11 @@ func (v *request) changesText(changes []api.AccessChange) (out []string) {
 	}
 
 	for _, c := range changes {
-		place := cmp.Or(c.Document+c.Path, v.T("every address that names no document and no granted path"))
-		if c.Document == "*" {
+		place := cmp.Or(c.Path, c.Document, v.T("every address that names no document and no granted path"))
+		if place == "*" {
 			place = v.T("the whole application")
+		} else if c.Path != "" && c.Document != "" && c.Document != "*" {
+			place = v.T("%s in %s", c.Path, c.Document)
 		}
 
 		if c.ReservedBy != "" {

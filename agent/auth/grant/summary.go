@@ -40,11 +40,15 @@ func Openings(changes []api.AccessChange) (out []api.Widening) {
 }
 
 func placeText(change api.AccessChange) string {
-	switch name := change.Document + change.Path; name {
-	case "":
+	switch name := change.Document + change.Path; {
+	case name == "":
 		return "every address that names no document and no granted path"
-	case "*":
+	case name == "*":
 		return "the application"
+	case change.Document == "*":
+		return change.Path
+	case change.Document != "" && change.Path != "":
+		return change.Path + " in " + change.Document
 	default:
 		return name
 	}

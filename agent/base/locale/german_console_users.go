@@ -6,6 +6,7 @@ func germanConsoleUsers() map[string]string {
 		"no one":                   "niemand",
 		"anyone":                   "alle",
 		"every account":            "jedes Konto",
+		"%s in %s":                 "%s in %s",
 		"%s, if also %s":           "%s, falls auch %s",
 		"Choose an application":    "Anwendung auswählen",
 		"The change has no effect": "Die Änderung hat keine Wirkung",

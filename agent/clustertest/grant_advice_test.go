@@ -40,7 +40,7 @@ func TestGrantThatMissesItsRequestsWarnsWithThePatternThatWorks(t *testing.T) {
 		}{
 			{layout{}, "/index.php?title=Salaries", "add ?title={document} to door.document_patterns and grant the document Salaries"},
 			{layout{}, "/index.php?title=Salaries", "one page cannot be reserved under a grant for the whole application"},
-			{layout{}, "/#/payroll/*", "browsers do not send the fragment"},
+			{layout{}, "/#/payroll/*", "browsers do not send the fragment #/payroll/*; grant the paths from which"},
 			{layout{}, "/index.php?*", "not matched against the query ?*"},
 			{layout{}, "/index.php?*Payroll*", "use the path /index.php"},
 			{layout{}, "/index.php?Salaries", "use the path /index.php"},
@@ -51,6 +51,8 @@ func TestGrantThatMissesItsRequestsWarnsWithThePatternThatWorks(t *testing.T) {
 			{layout{}, "/usher/status", "the door passes no request"},
 			{layout{prefix: "/sub"}, "/vault/*", "use the path /sub/vault/*"},
 			{layout{prefix: "/sub", strip: true}, "/sub/vault/*", "use the path /vault/*"},
+			{layout{prefix: "/sub", strip: true}, "/Sub/vault/*", "use the path /vault/*"},
+			{layout{prefix: "/sub", strip: true}, "/sub*", "use the path /*"},
 			{layout{prefix: "/sub", strip: true}, "/subjects/*", ""},
 			{apps, "/admin/*", "for sales.example/admin/*, use the path /sales/admin/*"},
 			{apps, "/sales/admin/*", ""},

@@ -73,8 +73,14 @@ func (s *Site) Read(at Address) (door.Reading, bool) {
 // Typed returns the addresses of a pattern of paths that was copied from an address bar, one for each of the application's shared hosts.
 func (s *Site) Typed(path string) (all []Address) {
 	for _, address := range s.hosts() {
-		host, _, _ := strings.Cut(address, "/")
-		all = append(all, Spot{}.at(host, path))
+		host, prefix, _ := strings.Cut(address, "/")
+		prefix = "/" + prefix
+
+		typed := path
+		if len(path) >= len(prefix) && strings.EqualFold(path[:len(prefix)], prefix) { // A prefix in another case means the same.
+			typed = prefix + path[len(prefix):]
+		}
+		all = append(all, Spot{}.at(host, typed))
 	}
 	return all
 }

@@ -142,6 +142,16 @@ func TestGrantThatMatchesNoRequestIsRefusedOrNotReportedAsWorking(t *testing.T) 
 	}
 }
 
+func TestProviderUseDoesNotAskAboutAProviderThatDoesNotExist(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	server.on("GET /v1/settings/sign_in.provider", api.Setting{Value: "corp"})
+	server.on("GET /v1/providers/lcoal", refused(404, api.CodeNotFound, "there is no provider lcoal", ""))
+
+	f.Terminal.In = true
+	f.Stdin = strings.NewReader("n\n")
+	expectParts(t, "lcoal", runCommand(t, f, server, "provider", "use", "lcoal"), []string{"no provider lcoal"}, []string{"[y/N]"})
+}
+
 func TestProviderUseAsksAtATerminalAboutAHostThatOnlyARootCovers(t *testing.T) {
 	for host, want := range map[string]string{
 		"admn.corp.internal": "has the host admn.corp.internal", "Admin.corp.internal": "exit 0", "wiki.corp.internal": "exit 0",
@@ -178,6 +188,7 @@ func TestProviderUseAsksAtATerminalBeforeItSwitchesProviders(t *testing.T) {
 		widens := refused(409, api.CodeWidensAccess, "this change widens access", "")
 		widens.body.(*api.Problem).Widens = &[]api.Widening{{Text: "sign_in.provider changes", Named: true}}
 		server.on("GET /v1/settings/sign_in.provider", api.Setting{Value: c.current})
+		server.on("GET /v1/providers/corp", api.Provider{})
 		server.on(uses, widens, api.ProviderInUse{Name: "corp", StartPage: "https://apps.example/"})
 		f.Terminal.In = c.typed != ""
 		f.Stdin = strings.NewReader(c.typed)

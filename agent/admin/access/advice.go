@@ -45,7 +45,7 @@ func (s *site) wrongPattern(g *fsm.Grant) string {
 		return ""
 	}
 	return fmt.Sprintf("grant %s misses %s, because %s removes %s before grants are checked; use the path %s",
-		g.Name, g.Path, fsm.DoorStripPrefix, prefix, cmp.Or(g.Path[len(prefix):], "/"))
+		g.Name, g.Path, fsm.DoorStripPrefix, prefix, "/"+strings.TrimPrefix(g.Path[len(prefix):], "/"))
 }
 
 // missingApp explains that the path of a grant is in an app that is not deployed. It returns "" for other grants.
@@ -87,7 +87,7 @@ func (s *site) appOf(at visit) (name string, isDeployed bool) {
 // strippedFrom returns the prefix that the doors remove from a pattern of paths, if that was copied from an address bar. It returns ""
 // if they pass the path on unchanged at some host.
 func (s *site) strippedFrom(path string) (prefix string) {
-	for _, typed := range s.Typed(strings.TrimSuffix(path, "/") + "/") { // The doors redirect a prefix that lacks its slash.
+	for _, typed := range s.Typed(strings.TrimRight(path, "/*") + "/") { // The prefix may lack its slash, as in /tools and /tools*.
 		reading, ok := s.Read(typed)
 		switch {
 		case !ok:

@@ -160,9 +160,8 @@ func QueryAdvice(p Place) (why, next string) {
 	case beyond == "":
 		return "", ""
 	case beyond[0] == '#':
-		rest, _, _ = strings.Cut(rest, "?")
 		return "browsers do not send the fragment " + beyond,
-			"use the path " + rest + ", or the paths from which the page loads its data; for a # in a name, write the wildcard ?"
+			"grant the paths from which the page loads its data; for a # in a name, write the wildcard ?"
 	}
 
 	why = "grants are not matched against the query " + beyond

@@ -97,6 +97,12 @@ func confirmSwitch(c *command.Call) error {
 		return err
 	}
 
+	if c.Arg(0) != localKind { // That provider is created if it is missing.
+		if _, err := command.InvokeWith(c, c.API.Provider, c.Arg(0)); err != nil {
+			return err
+		}
+	}
+
 	err = c.Confirm("users sign in with provider %s now. Sign everyone out, and admit the users of provider %s instead", current.Value,
 		c.Arg(0))
 	if err != nil {

@@ -57,9 +57,9 @@ func accessSettings(v fsm.View, application string) string {
 		projection.GrantNames(v).Document("A"), projection.GrantNames(v).User("A"))
 }
 
-// maxPairs limits the overlaps of a document and a path that are probed on one site. If each path lies in one document, there are fewer.
-// But if paths apply in all documents, every pair overlaps, and deciding them all would take minutes.
-const maxPairs = 2 * fsm.MaxGrants
+// maxPairs limits the overlaps of a document and a path that are probed on one site. If paths apply in all documents, every pair
+// overlaps, and deciding them all would take minutes.
+const maxPairs = fsm.MaxGrants
 
 // comparison collects the differences between two states of a site.
 type comparison struct {
@@ -160,31 +160,34 @@ func (c *comparison) probePattern(s *site, affected grant.Pattern, sameKind, oth
 		// A request can need a grant of each kind. The change may then affect only the users of the other one. But examples that need
 		// only one kind have shown everyone who is affected, unless a setting has changed what requests need.
 		needsBoth := func(at visit) bool {
-			return len(at.Access.Documents) > 0 && c.isReserved(at) || !p.Contains(&at.Access)
+			return !p.Contains(&at.Access) || len(at.Access.Documents) > 0 && c.isReserved(at)
 		}
 		if !c.affectsAll && len(own) > 0 && !slices.ContainsFunc(own, needsBoth) {
 			continue
 		}
-		for _, other := range otherKind {
-			c.compareIn(p, other.Path, s.visits(c.within(spots, other)), sameKind)
-		}
+		c.compareAcross(s, p, spots, sameKind, otherKind)
 	}
 }
 
-// within returns the parts of some spots that are in a pattern of the other kind. It returns none once it has found maxPairs overlaps,
-// and none in an app that is not deployed.
-func (c *comparison) within(spots []projection.Spot, other grant.Pattern) (out []projection.Spot) {
-	if c.pairs == maxPairs || c.early[other.Place] {
-		return nil
-	}
+// compareAcross compares the parts of some spots of p that are in the patterns of the other kind. Beyond maxPairs, each pattern still
+// gets two of these, so that it is named if the change opens it.
+func (c *comparison) compareAcross(s *site, p grant.Pattern, spots []projection.Spot, sameKind, otherKind []grant.Pattern) {
+	limit := max(maxPairs, c.pairs+2)
+	for _, other := range otherKind {
+		var both []projection.Spot
+		for _, spot := range spots {
+			both = append(both, spot.Within(c.spots[other.Place])...)
+		}
+		if len(both) == 0 || c.early[other.Place] {
+			continue
+		}
 
-	for _, spot := range spots {
-		out = append(out, spot.Within(c.spots[other.Place])...)
-	}
-	if len(out) > 0 {
+		c.compareIn(p, other.Path, s.visits(both), sameKind)
 		c.pairs++
+		if c.pairs == limit {
+			return
+		}
 	}
-	return out
 }
 
 // compareIn compares the examples that are in a pattern. If a narrower pattern has changed too, the difference belongs to that one.
@@ -209,43 +212,64 @@ func (c *comparison) compare(p grant.Pattern, path string, address projection.Ad
 	}
 
 	place := grant.Place{Document: p.Document, Path: cmp.Or(p.Path, path)}
-	for _, entries := range c.onlyAdmittedBy(after, before) {
-		c.claims[claim{place, entries[0], entries[1], true}] = p
-	}
-	if c.early[p.Place] { // No one loses an app that does not exist.
-		return
-	}
-	for _, entries := range c.onlyAdmittedBy(before, after) {
-		c.claims[claim{place, entries[0], entries[1], false}] = p
+	old := audience{before, before.admitted()}
+	next := audience{after, after.admitted()}
+
+	c.addClaims(p, claim{place: place, admits: true}, next, old)
+	if !c.early[p.Place] { // No one loses an app that does not exist.
+		c.addClaims(p, claim{place: place}, old, next)
 	}
 }
 
-// onlyAdmittedBy returns the users for whom one visit is admitted and the other refused, each as an entry and a second one that may be "".
-func (c *comparison) onlyAdmittedBy(one, other visit) (out [][2]string) {
-	differs := func(entries ...string) bool {
-		p, exists := personOf(entries...)
-		if !exists || !one.admits(p) || other.admits(p) {
-			return false
+// audience is a visit together with the result of its method admitted.
+type audience struct {
+	visit
+	lists [][]string
+}
+
+// includes reports whether the grants admit a user who matches one entry, or two.
+func (a audience) includes(entries []string) bool {
+	return !slices.ContainsFunc(a.lists, func(list []string) bool { return len(grant.Outside(entries, list)) == len(entries) })
+}
+
+// addClaims completes k with the users whom the door admits to one visit and refuses at the other, and records it for each.
+func (c *comparison) addClaims(p grant.Pattern, k claim, one, other audience) {
+	add := func(entry, also string) bool {
+		k.entry = entry
+		k.also = also
+		_, holds := c.claims[k]
+		if holds = holds || c.onlyAdmits(one, other, entry, also); holds {
+			c.claims[k] = p
 		}
-
-		// A local user may be unaffected because of their groups. A token in their name has its own.
-		hasToken := slices.ContainsFunc(c.stored.UserTokens(), func(t *fsm.UserToken) bool { return t.User == p.name && t.Revoked == 0 })
-		return hasToken || one.admits(one.site.known(p)) && !other.admits(other.site.known(p))
+		return holds
 	}
 
-	if differs(fsm.ToAnyone) {
-		out = append(out, [2]string{fsm.ToAnyone})
+	add(fsm.ToAnyone, "")
+	if (one.site.KnowsUsers() || other.site.KnowsUsers()) && add(fsm.ToSignedIn, "") {
+		return // That includes every user and group.
 	}
-	if (one.site.KnowsUsers() || other.site.KnowsUsers()) && differs(fsm.ToSignedIn) {
-		return append(out, [2]string{fsm.ToSignedIn}) // That includes every user and group.
+	for _, entries := range candidates(one.lists, other.lists) {
+		add(entries[0], entries[1])
+	}
+}
+
+// onlyAdmits reports whether the door admits a user to one visit and refuses the user at the other. also may be "".
+func (c *comparison) onlyAdmits(one, other audience, entry, also string) bool {
+	// A decision reads all grants, so the door is asked only if they can make a difference.
+	entries := []string{entry, cmp.Or(also, entry)}
+	if !one.includes(entries) || !c.affectsAll && other.includes(entries) {
+		return false
+	}
+	p, exists := personOf(entry, also)
+	if !exists || !one.admits(p) || other.admits(p) {
+		return false
 	}
 
-	for _, entries := range candidates(one.admitted(), other.admitted()) {
-		if differs(entries[:]...) {
-			out = append(out, entries)
-		}
-	}
-	return out
+	// A local user may be unaffected because of their groups. A token in their name has its own.
+	hasToken := slices.ContainsFunc(c.stored.UserTokens(), func(t *fsm.UserToken) bool { return t.User == p.name && t.Revoked == 0 })
+	inOne, inOther := one.site.known(p), other.site.known(p)
+	isSame := slices.Equal(inOne.groups, p.groups) && slices.Equal(inOther.groups, p.groups)
+	return hasToken || isSame || one.admits(inOne) && !other.admits(inOther)
 }
 
 // candidates returns the least that users need to satisfy some lists of entries: one entry that is in all of them, or else one of the

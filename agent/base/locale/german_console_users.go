@@ -37,7 +37,8 @@ func germanConsoleUsers() map[string]string {
 			"One page cannot be reserved under a grant for the whole application.": "" +
 			"Die Berechtigung würde auf keine Anfrage passen, weil Berechtigungen nicht mit %s verglichen werden. " +
 			"Entfernen Sie diesen Teil. Wenn ein Abfrageparameter die Seite benennt, nehmen Sie ihn in door.document_patterns auf " +
-			"und geben Sie das Dokument frei. Unter einer Berechtigung für die ganze Anwendung lässt sich keine einzelne Seite reservieren.",
+			"und geben Sie das Dokument frei. Unter einer Berechtigung für die ganze Anwendung " +
+			"lässt sich keine einzelne Seite reservieren.",
 
 		"Apps or documents":                      "Apps oder Dokumente",
 		"A grant for paths opens":                "Eine Berechtigung für Pfade öffnet",

@@ -53,6 +53,7 @@ func (r *replica) isUnrelated(task string) bool {
 // unpublished is the state of a local change at the last scan.
 type unpublished struct {
 	since   time.Time // when the file was first seen in its current state
+	base    uint64    // the origin of the published version that it changes
 	open    bool
 	deleted bool
 	foreign bool   // it waits for another run that is still working
@@ -80,7 +81,7 @@ func (w *watcher) noteScan(began time.Time) {
 			since: s.changedAt(), open: s.open, deleted: s.Gone, foreign: s.foreign, sending: w.busy[path] || w.batches == maxBatches,
 			unfit: s.withheld, waits: s.held || s.reserved, others: s.delivery,
 			reserved: s.reserved, blocked: s.blocked != "" || to != nil && to.badName, unconfirmed: asks && s.guarded,
-			interrupted: s.exempt != nil && s.exempt.recovered,
+			interrupted: s.exempt != nil && s.exempt.recovered, base: s.Base.Origin(),
 		}
 		if s.held {
 			u.heldFor = s.heldFor

@@ -27,10 +27,16 @@ type verdict struct {
 // isLate means that the run has waited too long without progress.
 func verdictOn(was, is unpublished, isOld, isLate bool, waited time.Duration) verdict {
 	graceOver := waited >= closeGrace
+	isWritten := !is.since.Equal(was.since) || is.open && graceOver
+
+	// A new file under a deleted name hides the deletion. Until that file is published, other nodes have the one that was consumed.
+	hidesDeletion := was.deleted && is.base == was.base
+	isOver := isLate || waited >= maxChainWait
+
 	switch {
 	case is.reserved:
 		return verdict{why: "another task has declared it, and is still running"}
-	case !is.since.Equal(was.since), is.open && graceOver:
+	case isWritten && (!hidesDeletion || isOver):
 		return verdict{why: "a program is still writing it"}
 	case is.unfit != "" && (graceOver || isOld):
 		return verdict{why: is.unfit, blocks: !isOld && !is.special}

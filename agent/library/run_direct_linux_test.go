@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -498,4 +499,45 @@ func TestKilledChildMattersForADeclaredFileButNotForALog(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestDirectRunWaitsForAnUploadThatHidesItsDeletion(t *testing.T) {
+	for name, test := range map[string]struct {
+		open, atMost time.Duration
+		published    bool
+	}{
+		"it ends":       {22 * time.Second, 40 * time.Second, true},
+		"it never ends": {time.Hour, chainTimeout + time.Minute, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSharedFolders(t, []string{"in/q", "booked", "in/b", "another"}, func(t *testing.T, a, _ *machine) {
+				run := a.beginDirect()
+				a.unlink("in/q")
+
+				ctx, cancel := context.WithTimeout(t.Context(), test.open)
+				var upload sync.WaitGroup
+				upload.Go(func() {
+					time.Sleep(4 * time.Second)
+					f := a.openForWriting("in/q")
+					defer f.Close()
+					for ctx.Err() == nil {
+						f.WriteString("next")
+						time.Sleep(time.Second)
+					}
+				})
+				defer upload.Wait()
+				defer cancel()
+
+				began := time.Now()
+				output, err := a.endProgram(run, true, true)
+				testkit.OK(t, err)
+
+				is, _ := a.c.View().File(a.c.library().ID(), "in/q").Present()
+				published := is.Content != sum("booked")
+				if took := time.Since(began); published != test.published || took > test.atMost || strings.Contains(output, "in/q") == published {
+					t.Errorf("the run ends after %s with %q, and the booked file is replaced: %t; want %+v", took, output, published, test)
+				}
+			})
+		})
+	}
 }

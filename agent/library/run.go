@@ -46,6 +46,7 @@ type Run struct {
 	succeeded bool     // its output, if it has any, is published
 	notes     []string // where the files are that were taken back
 	remarks   []string // what the output must say about the run's start
+	stopped   []error  // for a direct run, the writable replicas that it cannot wait for
 }
 
 // runFiles is the part of a Run that concerns one library.
@@ -141,7 +142,7 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 		run.reportInput(r)
 	}
 
-	if len(run.parts)+len(run.watched)+len(run.remarks) == 0 {
+	if len(run.parts)+len(run.watched)+len(run.remarks)+len(run.stopped) == 0 {
 		l.endTurn(run)
 		return nil, nil
 	}

@@ -129,12 +129,16 @@ func (run *Run) watch(ctx context.Context, all []*replica) error {
 	isFree := run.writesFreely()
 	hasWindow := cfg.Direct || !run.declares()
 	for _, r := range all {
-		f := r.folder.Load()
-		isStopped := r.problem() != "" && r.synced.Load() != f
-		if f == nil || !r.shared.Load() || isStopped {
+		if run.libs.isAppData(r) { // What changes there is never a run's output.
 			continue
 		}
-		if run.libs.isAppData(r) { // What changes there is never a run's output.
+
+		f := r.folder.Load()
+		isStopped := f == nil || r.problem() != "" && r.synced.Load() != f
+		if isStopped && cfg.Direct {
+			run.noteStopped(r)
+		}
+		if isStopped || !r.shared.Load() {
 			continue
 		}
 

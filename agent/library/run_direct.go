@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/fsm"
 )
 
 // A direct run is one more writer in a shared folder, so the watcher publishes its changes like anyone's. The run only waits for that
@@ -54,8 +56,27 @@ func verdictOn(was, is unpublished, isOld, isLate bool, waited time.Duration) ve
 	return verdict{}
 }
 
+// noteStopped records that a direct run begins on a stopped replica, if its library is writable.
+func (run *Run) noteStopped(r *replica) {
+	// r.shared is not set if the folder has never been opened.
+	row := run.libs.cfg.Node.View().LibraryByID(r.id)
+	if row == nil || row.Mode != fsm.ModeFolder {
+		return
+	}
+
+	run.stopped = append(run.stopped, fmt.Errorf("library %s: the replica on this node was stopped when the run began, "+
+		"so the run's changes there may not be published; see usher library status %[1]s on this node", r.name))
+}
+
 // flushAll is the part of Flush that concerns the shared folders of a direct run.
 func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (notes []string, failure error) {
+	for _, err := range run.stopped {
+		notes = append(notes, err.Error())
+		if succeeded && hasDependents {
+			failure = run.final(err)
+		}
+	}
+
 	for _, w := range run.watched {
 		lines, blocked := w.flushDirect(ctx, patience(succeeded))
 		if len(lines) > 0 {

@@ -541,3 +541,32 @@ func TestDirectRunWaitsForAnUploadThatHidesItsDeletion(t *testing.T) {
 		})
 	}
 }
+
+func TestDirectRunNamesAStoppedReplicaAndStartsNoDependent(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		t.Run(fmt.Sprint("restarts=", restarts), func(t *testing.T) {
+			withSharedFolders(t, []string{"in/a", "order"}, func(t *testing.T, a, _ *machine) {
+				testkit.OK(t, os.Rename(a.dir, a.dir+".old"))
+				testkit.OK(t, os.Mkdir(a.dir, 0o700))
+				if restarts {
+					a.stop()
+					a.start(a.c)
+				}
+				sleepAndSettle(time.Minute)
+
+				for _, hasDependents := range []bool{false, true} {
+					run := a.beginDirect()
+					if run == nil {
+						t.Fatal("the run ignores the library, want it to report the replica")
+					}
+
+					output, err := a.endProgram(run, true, hasDependents)
+					wantText(t, "the output", output, "library documents: the replica on this node was stopped")
+					if (err != nil) != hasDependents {
+						t.Errorf("the run ends with %v, want a failure: %t", err, hasDependents)
+					}
+				}
+			})
+		})
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -565,6 +566,37 @@ func TestDirectRunNamesAStoppedReplicaAndStartsNoDependent(t *testing.T) {
 					if (err != nil) != hasDependents {
 						t.Errorf("the run ends with %v, want a failure: %t", err, hasDependents)
 					}
+				}
+			})
+		})
+	}
+}
+
+func TestOutputOfAProgramDoesNotOutweighDeletionsThatWait(t *testing.T) {
+	for _, direct := range []bool{false, true} {
+		t.Run(fmt.Sprint("direct=", direct), func(t *testing.T) {
+			withSharedFolders(t, append(numbered("set", 40), numbered("rest", 10)...), func(t *testing.T, a, _ *machine) {
+				testkit.OK(t, os.RemoveAll(a.at("set")))
+				sleepAndSettle(time.Minute)
+
+				run := a.beginProgramOf("export", RunConfig{Direct: direct})
+				for pair := range slices.Chunk(numbered("out", 50), 2) {
+					a.write(pair[0], pair[1])
+				}
+				_, err := a.endProgram(run, true, true)
+				testkit.OK(t, err)
+
+				sleepAndSettle(time.Minute)
+				if set, out := a.c.published("set"), a.c.published("out"); set != 40 || out != 50 {
+					t.Fatalf("the library has %d of the deleted files and %d of the output, want 40 and 50", set, out)
+				}
+
+				r, err := a.replicaOf(a.c.library().ID())
+				testkit.OK(t, err)
+				r.resolveMassDeletion(false)
+				sleepAndSettle(time.Minute)
+				if n := a.c.published("set"); n != 0 {
+					t.Errorf("after the confirmation, the library has %d of the files, want none", n)
 				}
 			})
 		})

@@ -105,6 +105,7 @@ type pendingChange struct {
 	flushed      bool        // a run waits for the database, so it is published together with its write-ahead log
 
 	exempt *exemption // for a deletion, the run during which it was made, if it therefore needs no confirmation
+	pinned bool       // it is a deletion that already needed confirmation when such a run began
 
 	wasted waste
 	membership

@@ -73,6 +73,9 @@ func (w *watcher) markExempt(whole time.Time) (over []*exemption) {
 			if isOpen && s.Gone && !wasWaiting && s.exempt == nil {
 				s.exempt = e
 			}
+			if isOpen && wasWaiting && r.changes.gone != nil {
+				s.pinned = true
+			}
 			isPending = isPending || s.exempt == e
 		}
 

@@ -173,8 +173,12 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 	maps.DeleteFunc(c.confirmed, func(path string, _ bool) bool { return seen[path] == nil || !seen[path].Gone || seen[path].survives })
 	asked := c.gone != nil
 	c.gone = nil
+
 	// Recently published deletions count too, or removing the files slowly would never need confirmation.
-	if n := len(c.lost) - len(c.confirmed) + deleted; len(c.lost) > len(c.confirmed) && n >= manyGone && n > rest {
+	n := len(c.lost) - len(c.confirmed) + deleted
+	// The output of a run must not outweigh the deletions that were waiting before it.
+	isPinned := slices.ContainsFunc(c.lost, func(path string) bool { return seen[path].pinned && !c.confirmed[path] })
+	if len(c.lost) > len(c.confirmed) && n >= manyGone && (n > rest || isPinned) {
 		c.replacing = guardReplacement(seen, c.lost)
 		c.gone = &GoneError{Gone: n, Files: n + max(rest-len(c.replacing), 0), Others: len(c.replacing)}
 		due = slices.DeleteFunc(due, func(group []*pendingChange) bool {

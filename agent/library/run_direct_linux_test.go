@@ -188,7 +188,8 @@ func TestDeletionsDuringAProgramNeedNoConfirmation(t *testing.T) {
 						t.Errorf("the library still has %d files, want none", n)
 					}
 					const command = "usher file restore 'documents/in box' --at 2000-01-01T"
-					wantText(t, "the output", output+strings.Join(a.changes.notes, "\n"), "25 files", command)
+					wantText(t, "the output", output+strings.Join(a.changes.notes, "\n"), "25 files", command,
+						"reset their whole folder", "usher file list --deleted documents", "usher file restore documents/PATH@REVISION")
 					if warns := strings.Contains(a.reported(), command); warns == direct {
 						t.Errorf("the node reports %q, want the command only for an undeclared program", a.reported())
 					}

@@ -134,8 +134,9 @@ func (r *replica) massDeletion(task string, fence uint64) string {
 	}
 
 	at := first.Time().Add(-time.Second).UTC().Format(time.RFC3339)
-	return fmt.Sprintf("after %s, %d files were deleted during task %q; to return their whole folder to that time, run "+
-		"usher file restore %s --at %[1]s", at, len(gone), task, shellWord(path.Join(r.name, commonDir(gone))))
+	return fmt.Sprintf("after %s, %d files were deleted during task %q; to reset their whole folder, which also undoes results and "+
+		"later deliveries, run usher file restore %s --at %[1]s; for single files, run usher file list --deleted %[5]s and "+
+		"usher file restore %[5]s/PATH@REVISION", at, len(gone), task, shellWord(path.Join(r.name, commonDir(gone))), r.name)
 }
 
 // commonDir returns the deepest directory that contains all of some paths, or ".".

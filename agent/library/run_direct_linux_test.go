@@ -603,3 +603,32 @@ func TestOutputOfAProgramDoesNotOutweighDeletionsThatWait(t *testing.T) {
 		})
 	}
 }
+
+func TestDeletionsThatWaitHoldBackOnlyTheirOwnDirectoryDuringADirectRun(t *testing.T) {
+	for _, pause := range []time.Duration{time.Second, time.Minute} {
+		t.Run(pause.String(), func(t *testing.T) {
+			withSharedFolders(t, append(numbered("in/old", 25), "in/a", "order", "in/done/all", "1"), func(t *testing.T, a, b *machine) {
+				testkit.OK(t, os.RemoveAll(a.at("in/old")))
+				sleepAndSettle(pause)
+
+				run := a.beginDirect()
+				a.write("in/done/all", "1 order")
+				a.unlink("in/a")
+				began := time.Now()
+				output, err := a.endProgram(run, true, true)
+				if took := time.Since(began); err != nil || took > 20*time.Second {
+					t.Errorf("the run ends after %s with %q, %v; want a success within 20s", took, output, err)
+				}
+
+				// This file may replace the deleted ones.
+				defer a.beginDirect().Close(false)
+				a.write("in/old/new", "part")
+				sleepAndSettle(time.Minute)
+				b.wantFiles("in/done/all", "1 order")
+				if n := a.c.published("in/old"); n != 25 || b.file("in/a") != "" {
+					t.Errorf("the library has %d files of the set and the input %q, want the 25 old files and no input", n, b.file("in/a"))
+				}
+			})
+		})
+	}
+}

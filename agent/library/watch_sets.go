@@ -54,6 +54,7 @@ type membership struct {
 	heldAt   time.Time // when it was last held
 	foreign  bool      // no run that has ended waits for it
 	guarded  bool      // it is part of a replacement that has needed confirmation
+	direct   bool      // it was first seen during a direct run
 	blocked  string    // a file of its set whose name the library refuses
 	liveLog  bool      // it is a log that is open for writing, or has only grown
 	rejected bool      // it is about to be set aside
@@ -128,6 +129,9 @@ func (w *watcher) markRuns(whole, now time.Time) {
 		s.reserved = r.isReserved(path)
 		s.held = false
 		s.foreign = false
+
+		// The mark outlasts the run, whose window is removed when it ends.
+		s.direct = s.direct || slices.ContainsFunc(r.changes.windows, func(run *runWindow) bool { return run.direct && run.includes(s.first) })
 
 		// A run that is about to overwrite a file cannot begin until that is published.
 		isAwaited := slices.ContainsFunc(r.changes.starting, func(p *runFiles) bool { return p.mayWrite(path) })
@@ -269,18 +273,24 @@ func holdForRuns(all []*pendingChange, windows []*runWindow, now time.Time) {
 // joinSets joins the changes that replace a data set. all includes the files with names that the library refuses.
 func joinSets(u unions[*pendingChange], all []*pendingChange) {
 	deleted := map[string]time.Time{} // by kind: when the first deletion was seen
+	guarded := map[string]bool{}      // by kind
 	for _, s := range all {
+		if s.guarded {
+			guarded[kindOf(s.Path)] = true
+		}
 		if at, ok := deleted[kindOf(s.Path)]; s.Gone && !s.survives && !s.isAlone() && (!ok || s.first.Before(at)) {
 			deleted[kindOf(s.Path)] = s.first
 		}
 	}
 	type key struct {
-		kind string
-		run  time.Time
+		kind  string
+		run   time.Time
+		apart bool // the changes must not wait for the confirmation that others of their kind need
 	}
 	sets := map[key][]*pendingChange{}
 	for _, s := range all {
 		k := key{kind: kindOf(s.Path)}
+		k.apart = s.direct && !s.guarded && guarded[k.kind]
 		at, replaces := deleted[k.kind]
 		s.blocked = ""
 		switch {
@@ -350,20 +360,27 @@ func joinSet(u unions[*pendingChange], set []*pendingChange) (ok bool) {
 // guardReplacement marks the held-back deletions and the changed files that belong with them. It returns the paths of the latter.
 func guardReplacement(seen map[string]*pendingChange, lost []string) (others []string) {
 	kinds, outputs, renamed := map[string]bool{}, map[runOutput]bool{}, map[string]bool{}
-	for _, path := range lost {
-		kinds[kindOf(path)], seen[path].guarded = true, true
-		if out, ok := seen[path].output(); ok {
+	dirs := map[string]bool{}
+	for _, name := range lost {
+		kinds[kindOf(name)] = true
+		dirs[path.Dir(name)] = true
+		seen[name].guarded = true
+		if out, ok := seen[name].output(); ok {
 			outputs[out] = true
 		}
 	}
 	for _, s := range seen {
 		renamed[s.movedTo] = renamed[s.movedTo] || s.survives
 	}
-	for path, s := range seen {
+
+	for name, s := range seen {
+		// A direct run's deletions are published, so its results must be too. Only a file next to the lost ones would double their set.
+		isOfSet := kinds[kindOf(name)] && (!s.direct || dirs[path.Dir(name)])
 		out, _ := s.output()
-		belongs := (kinds[kindOf(path)] || outputs[out]) && !renamed[path] && !s.isAlone() && !s.delivery
-		if !s.Gone && belongs && !s.NeedsHash() && !folder.IsDirEntry(path) {
-			s.guarded, others = true, append(others, path)
+		belongs := (isOfSet || outputs[out]) && !renamed[name] && !s.isAlone() && !s.delivery
+		if !s.Gone && belongs && !s.NeedsHash() && !folder.IsDirEntry(name) {
+			s.guarded = true
+			others = append(others, name)
 		}
 	}
 	return others

@@ -298,7 +298,7 @@ func (run *Run) checkParts(ctx context.Context, succeeded, hasDependents bool) (
 		if !succeeded || !p.implicit || p.before.Files == nil {
 			continue
 		}
-		if err := p.checkUnchanged(ctx); err != nil && hasDependents && !run.declares() {
+		if err := p.checkUnchanged(ctx, run.cfg.Direct); err != nil && hasDependents && !run.declares() {
 			return nil, run.final(fmt.Errorf("library %s: %w", p.r.name, err))
 		} else if err != nil {
 			notes = append(notes, "library "+p.r.name+": "+err.Error())
@@ -332,7 +332,7 @@ func (p *runFiles) leaveOpenFiles() (notes []string) {
 
 // checkUnchanged returns an error if files have changed during the run in a library that does not publish them. A file that is still
 // open for writing belongs to another program.
-func (p *runFiles) checkUnchanged(ctx context.Context) error {
+func (p *runFiles) checkUnchanged(ctx context.Context, direct bool) error {
 	_, strays, _, err := p.changed(ctx)
 	var left tally
 	for _, path := range strays {
@@ -343,7 +343,12 @@ func (p *runFiles) checkUnchanged(ctx context.Context) error {
 	if left.files == 0 {
 		return err
 	}
-	return errors.New(left.text("not published") + "; declare the task's files with --writes, or add it to the library's --ignore")
+
+	advice := "declare the task's files with --writes"
+	if direct { // A task cannot have both.
+		advice = "replace --writes direct with the task's files"
+	}
+	return errors.New(left.text("not published") + "; " + advice + ", or add it to the library's --ignore")
 }
 
 // failedBefore reports whether the task's last run, or an earlier attempt of this one, began on a node by the given time and has ended

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -122,7 +123,7 @@ func (w watchedFolder) flushDirect(ctx context.Context, limit time.Duration) (no
 			}
 
 			delete(awaited, path)
-			notes = append(notes, fmt.Sprintf("%q is not published: %s", path, v.why))
+			notes = append(notes, withoutEntries(fmt.Sprintf("%q is not published: %s", path, v.why)))
 			if v.blocks && blocked == nil {
 				blocked = errors.New(notes[len(notes)-1])
 			}
@@ -137,9 +138,14 @@ func (w watchedFolder) flushDirect(ctx context.Context, limit time.Duration) (no
 	}
 
 	for _, path := range w.conflicts(made) {
-		notes = append(notes, conflictText(path))
+		notes = append(notes, withoutEntries(conflictText(path)))
 	}
 	return notes, blocked
+}
+
+// withoutEntries replaces the internal name of a directory's entry with that of the directory, in the quoted paths of a text.
+func withoutEntries(text string) string {
+	return strings.ReplaceAll(text, folder.DirEntryOf("")+`"`, `/"`)
 }
 
 // unpublishedChanges returns the result of the last scan, which the caller must not modify.

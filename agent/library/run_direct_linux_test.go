@@ -632,3 +632,29 @@ func TestDeletionsThatWaitHoldBackOnlyTheirOwnDirectoryDuringADirectRun(t *testi
 		})
 	}
 }
+
+func TestDirectRunNamesADirectoryWithoutItsEntry(t *testing.T) {
+	withSharedFolders(t, nil, func(t *testing.T, a, _ *machine) {
+		run := a.beginDirect()
+		testkit.OK(t, os.Mkdir(a.at("10:30"), 0o700))
+		output, err := a.endProgram(run, true, false)
+		testkit.OK(t, err)
+		wantText(t, "the output", output, `"10:30/" is not published: "10:30/" cannot`)
+	})
+}
+
+func TestDirectRunIsAdvisedToDropDirectForALibraryThatIsNotWritable(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		a := c.machine(1)
+		a.start(c)
+		c.awaitReplicas(1)
+		sleepAndSettle(time.Minute)
+
+		run := a.beginDirect()
+		a.write("out", "result")
+		output, err := a.endProgram(run, true, false)
+		testkit.OK(t, err)
+		wantText(t, "the output", output, "replace --writes direct with the task's files")
+	})
+}

@@ -536,7 +536,8 @@ func TestDirectRunWaitsForAnUploadThatHidesItsDeletion(t *testing.T) {
 
 				is, _ := a.c.View().File(a.c.library().ID(), "in/q").Present()
 				published := is.Content != sum("booked")
-				if took := time.Since(began); published != test.published || took > test.atMost || strings.Contains(output, "in/q") == published {
+				took := time.Since(began)
+				if published != test.published || took > test.atMost || strings.Contains(output, "in/q") == published {
 					t.Errorf("the run ends after %s with %q, and the booked file is replaced: %t; want %+v", took, output, published, test)
 				}
 			})
@@ -577,10 +578,13 @@ func TestOutputOfAProgramDoesNotOutweighDeletionsThatWait(t *testing.T) {
 	for _, direct := range []bool{false, true} {
 		t.Run(fmt.Sprint("direct=", direct), func(t *testing.T) {
 			withSharedFolders(t, append(numbered("set", 40), numbered("rest", 10)...), func(t *testing.T, a, _ *machine) {
+				a.move("set/0", "../inode")
 				testkit.OK(t, os.RemoveAll(a.at("set")))
 				sleepAndSettle(time.Minute)
 
 				run := a.beginProgramOf("export", RunConfig{Direct: direct})
+				testkit.OK(t, os.Mkdir(a.at("out"), 0o700))
+				a.move("../inode", "out/10") // The file system may give a new file the inode of a deleted one.
 				for pair := range slices.Chunk(numbered("out", 50), 2) {
 					a.write(pair[0], pair[1])
 				}

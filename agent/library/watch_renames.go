@@ -99,7 +99,8 @@ func groups(seen map[string]*pendingChange) (out [][]*pendingChange) {
 	// file from the other nodes.
 	all = slices.DeleteFunc(all, func(s *pendingChange) bool { return s.badName || s.movedTo != "" && seen[s.movedTo].badName })
 	for _, s := range all {
-		if s.movedTo != "" {
+		// A run's output often reuses the inodes of deleted files, and must not wait for their confirmation.
+		if s.movedTo != "" && (s.survives || !s.pinned) {
 			sets.join(s, seen[s.movedTo])
 		}
 	}

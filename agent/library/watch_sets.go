@@ -131,7 +131,9 @@ func (w *watcher) markRuns(whole, now time.Time) {
 		s.foreign = false
 
 		// The mark outlasts the run, whose window is removed when it ends.
-		s.direct = s.direct || slices.ContainsFunc(r.changes.windows, func(run *runWindow) bool { return run.direct && run.includes(s.first) })
+		for _, run := range r.changes.windows {
+			s.direct = s.direct || run.direct && run.includes(s.first)
+		}
 
 		// A run that is about to overwrite a file cannot begin until that is published.
 		isAwaited := slices.ContainsFunc(r.changes.starting, func(p *runFiles) bool { return p.mayWrite(path) })

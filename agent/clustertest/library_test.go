@@ -279,9 +279,8 @@ func TestNodeThatStopsReplicatingKeepsItsFiles(t *testing.T) {
 			return c.Node(2).file("documents/a") == "a" && c.Node(3).file("documents/a") == "a"
 		})
 		c.Node(3).Stop()
-		if _, err := c.Node(1).API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Tags: []string{"none"}}); err != nil {
-			t.Fatal(err)
-		}
+		nowhere := api.LibrarySpec{Tags: []string{"none"}}
+		c.succeeds(c.Node(1).API().PutLibrary(t.Context(), "documents", nowhere, api.OnlyCopies(api.FilesAbandon)))
 		c.Node(3).Start()
 		c.Node(3).WaitReady()
 		c.Eventually(time.Minute, "a library without copies", func() bool {

@@ -138,8 +138,9 @@ func TestSessionAtSeveralDoorsCountsOnceAndEndsEverywhere(t *testing.T) {
 		all := c.sessionsAt(other)
 		s := all[slices.IndexFunc(all, func(s api.Session) bool { return strings.HasPrefix(s.ID, first) })]
 		testkit.OK(t, other.API().CloseSession(t.Context(), s.ID))
+		time.Sleep(time.Second)
 		for i, ws := range sockets {
-			if echoes(t, ws) && echoes(t, ws) {
+			if echoes(t, ws) {
 				t.Errorf("the WebSocket at door %d is open, want it closed with its session", i+1)
 			}
 		}

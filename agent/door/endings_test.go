@@ -350,9 +350,9 @@ type silentEngine struct{ *fakeEngine }
 func (silentEngine) Silent() bool   { return true }
 func (silentEngine) Responds() bool { return false }
 
-func TestConnectionsToAnUnreachableMachineEnd(t *testing.T) {
+func TestConnectionsToAnUnreachableMachineEndIfAnotherEngineWorks(t *testing.T) {
 	var got endings
-	bubbleWith(t, 1, func(nd *node, c *Config) {
+	bubbleWith(t, 2, func(nd *node, c *Config) {
 		got.configure(nd, c)
 		c.Local = []session.Engine{silentEngine{nd.engine}}
 	}, func(s *testCluster) {

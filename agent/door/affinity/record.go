@@ -96,6 +96,6 @@ func (s *Store) Merge(records []Record) error {
 // replaces reports whether the record replaces an entry, given how much later its use was. Uses that are closer than CallTimeout may be the
 // same one. A change then wins, and so does the end of the session, which the receiver may have missed. Other repetitions lose.
 func (r *Record) replaces(old entry, later time.Duration) bool {
-	ends := old.open && !r.Open && r.Session == nil
+	ends := old.open && !r.Open && r.Session == nil && r.Engine == old.engine.Value()
 	return later > CallTimeout || (!r.Repeated || ends) && later >= -CallTimeout
 }

@@ -236,12 +236,13 @@ func (d *DevAgent) Leave(ctx context.Context) error {
 		return err
 	}
 	defer c.Close()
+	abandon := api.OnlyCopies(api.FilesAbandon) // A development agent's data ends with it, and a killed one cannot be asked about it.
 	// Killed agents go first, because they would otherwise cost the remaining ones their quorum.
 	for _, other := range others {
 		if other.running {
 			continue
 		}
-		if err := c.RemoveNode(ctx, other.name, false); err != nil && !command.IsCode(err, api.CodeNotFound) {
+		if err := c.RemoveNode(ctx, other.name, false, abandon); err != nil && !command.IsCode(err, api.CodeNotFound) {
 			return err
 		}
 		if err := os.RemoveAll(d.dir.Home(other.name)); err != nil {
@@ -249,7 +250,7 @@ func (d *DevAgent) Leave(ctx context.Context) error {
 		}
 	}
 	awaitVoters(ctx, c)
-	if err := c.RemoveNode(ctx, d.name, false); err != nil && !command.IsCode(err, api.CodeRemoved) {
+	if err := c.RemoveNode(ctx, d.name, false, abandon); err != nil && !command.IsCode(err, api.CodeRemoved) {
 		return err
 	}
 	d.Removed()

@@ -196,7 +196,7 @@ func judge(spec api.TaskSpec, calls []jobCall) (v verdict) {
 
 		inARow[work]++
 		v.failed = v.failed || inARow[work] >= spec.Attempts
-		// So many calls are those of at least a third run, and a task that cancels its runs must not hide that none has succeeded.
+		// This many calls mean that a third run has begun. A task that cancels its runs must not hide that none has succeeded.
 		if spec.Overlap == string(fsm.OverlapCancel) && inARow[work] > 2*spec.Attempts && v.by.IsZero() {
 			v.by = call.at
 		}

@@ -58,7 +58,7 @@ func (d *Door) noteApplications() {
 	}
 }
 
-// wasStopped reports whether a node is away because its agent has announced that it stops, as in a planned restart.
+// wasStopped reports whether a node is down because its agent has announced that it stops, as in a planned restart.
 func (d *Door) wasStopped(node peer.ID) bool {
 	dir := d.cfg.Directory()
 	hasLeft := dir != nil && dir.Nodes[node].Status == peer.StatusLeft

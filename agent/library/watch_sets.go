@@ -125,7 +125,7 @@ func (w *watcher) markRuns(whole, now time.Time) {
 
 	var deliveries []*pendingChange // those that may be part of a data set
 	for path, s := range w.seen {
-		// Each scan decides anew whether a change waits.
+		// Each scan decides again whether a change waits.
 		s.reserved = r.isReserved(path)
 		s.held = false
 		s.foreign = false

@@ -51,7 +51,8 @@ Usage:
       how long identical users wait behind usher and behind HAProxy's leastconn and roundrobin, with four engines and
       three doors; twenty minutes on two cores. Scenarios and seeds run at the same time, up to about --rate requests
       a second (500 for each core). A run on a machine that was too busy fails without a verdict
-      scenarios: equal, slow, reload, workers, websocket, shared (needs permission to create a network namespace)
+      scenarios: equal, slow, reload, workers, websocket, shared, floating (shared, with all users at one door).
+      The last two need permission to create a network namespace
   bench.sh apps [--only NAME,...] [--r] [--warm-up DURATION] [--time DURATION] [--stay DURATION] [--seed N] [--megabytes N]
       Shiny apps behind usher, compared with the same apps run directly; six minutes, and 5 GB of memory. Uses
       python3 with Shiny and Streamlit, and Rscript with Shiny, from PATH. --r measures R instead of Python

@@ -28,6 +28,7 @@ type scenario struct {
 	reports      bool          // the slow engine reports its load; see engine.load
 	websocket    bool
 	shared       bool // the engines have no agents, and the nodes have only doors
+	oneDoor      bool // all users come through one door, as with a floating address
 }
 
 func scenarios() []scenario {
@@ -40,6 +41,7 @@ func scenarios() []scenario {
 		{name: "workers", speed: 0.25, workers: 8, light: 4 * light, heavy: 4 * heavy, load: 0.85},
 		{name: "websocket", speed: 0.25, workers: 1, light: light, heavy: heavy, load: 0.7, websocket: true},
 		{name: "shared", speed: 0.25, workers: 1, light: light, heavy: heavy, load: 0.7, shared: true},
+		{name: "floating", speed: 0.25, workers: 1, light: light, heavy: heavy, load: 0.7, shared: true, oneDoor: true},
 	}
 }
 
@@ -68,6 +70,9 @@ func schedule(s scenario, seed int, length time.Duration) []user {
 			return users
 		}
 		u := user{arrives: at, leaves: at + around(meanLife), door: rng.IntN(doorCount), cost: s.light}
+		if s.oneDoor {
+			u.door = 0
+		}
 		if rng.Float64() < heavyShare {
 			u.cost = s.heavy
 		}

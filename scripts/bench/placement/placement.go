@@ -72,7 +72,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	}
 	isShared := func(s scenario) bool { return s.shared }
 	if b.sharedHost == "" && slices.ContainsFunc(chosen, isShared) {
-		b.Say("SKIPPED: the scenario shared needs ip, and permission to create a network namespace")
+		b.Say("SKIPPED: the scenarios shared and floating need ip, and permission to create a network namespace")
 		chosen = slices.DeleteFunc(chosen, isShared)
 	}
 	if len(chosen) == 0 {

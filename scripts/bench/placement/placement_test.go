@@ -27,7 +27,8 @@ func TestUserArrivalsDependOnlyOnTheSeed(t *testing.T) {
 func TestGeneratedUsersProduceEachScenariosLoad(t *testing.T) {
 	const length = 2 * time.Hour
 	busyWorkers := map[string]float64{
-		"equal": 0.7 * 4, "slow": 0.7 * 3.25, "reload": 0.7 * 3.3, "workers": 0.85 * 26, "websocket": 0.7 * 3.25, "shared": 0.7 * 3.25,
+		"equal": 0.7 * 4, "slow": 0.7 * 3.25, "reload": 0.7 * 3.3, "workers": 0.85 * 26, "websocket": 0.7 * 3.25,
+		"shared": 0.7 * 3.25, "floating": 0.7 * 3.25,
 	}
 	for _, s := range scenarios() {
 		var work float64
@@ -44,8 +45,12 @@ func TestGeneratedUsersProduceEachScenariosLoad(t *testing.T) {
 			work += u.cost.Seconds() * life.Seconds()
 			doors[u.door] = true
 		}
-		if got, want := work/length.Seconds(), busyWorkers[s.name]; math.Abs(got/want-1) > 0.04 || len(doors) != 3 {
-			t.Errorf("%s: work for %.2f workers at %d doors, want %.2f at 3", s.name, got, len(doors), want)
+		wantDoors := 3
+		if s.name == "floating" {
+			wantDoors = 1
+		}
+		if got, want := work/length.Seconds(), busyWorkers[s.name]; math.Abs(got/want-1) > 0.04 || len(doors) != wantDoors {
+			t.Errorf("%s: work for %.2f workers at %d doors, want %.2f at %d", s.name, got, len(doors), want, wantDoors)
 		}
 	}
 }

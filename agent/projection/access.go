@@ -73,7 +73,12 @@ func (a *Access) Decide(target, document, user string, groups []string) door.Dec
 		target, _ = address.Below(prefixes).Of(document)
 		target = prefixes[0] + strings.ReplaceAll(target, "%2F", "/")
 	}
-	return a.set.Decide(cmp.Or(target, prefixes[0]), document, user, grant.MemberOf(groups))
+
+	var in func(string) bool // nil saves looking up the group of every grant
+	if len(groups) > 0 {
+		in = grant.MemberOf(groups)
+	}
+	return a.set.Decide(cmp.Or(target, prefixes[0]), document, user, in)
 }
 
 // Audience returns who can open a document or a path, or the application if both are empty. They are written as in a grant.

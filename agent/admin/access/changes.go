@@ -41,7 +41,8 @@ func changedPlaces(before, after fsm.View, application string) map[grant.Place]b
 	out := map[grant.Place]bool{}
 	for _, g := range slices.Concat(grantsOf(before, application), grantsOf(after, application)) {
 		old, next := before.Grant(g.Name), after.Grant(g.Name)
-		isKept := old != nil && next != nil && old.Application == next.Application && grant.PlaceOf(old) == grant.PlaceOf(next)
+		isInBoth := old != nil && next != nil
+		isKept := isInBoth && old.Application == next.Application && grant.PlaceOf(old) == grant.PlaceOf(next)
 		if !isKept || old.Reach != next.Reach || !slices.Equal(old.To, next.To) {
 			out[grant.PlaceOf(g)] = true
 		}
@@ -229,7 +230,10 @@ type audience struct {
 
 // includes reports whether the grants admit a user who matches one entry, or two.
 func (a audience) includes(entries []string) bool {
-	return !slices.ContainsFunc(a.lists, func(list []string) bool { return len(grant.Outside(entries, list)) == len(entries) })
+	refuses := func(list []string) bool {
+		return !slices.ContainsFunc(entries, func(entry string) bool { return grant.Includes(list, entry) })
+	}
+	return !slices.ContainsFunc(a.lists, refuses)
 }
 
 // addClaims completes k with the users whom the door admits to one visit and refuses at the other, and records it for each.
@@ -237,8 +241,9 @@ func (c *comparison) addClaims(p grant.Pattern, k claim, one, other audience) {
 	add := func(entry, also string) bool {
 		k.entry = entry
 		k.also = also
-		_, holds := c.claims[k]
-		if holds = holds || c.onlyAdmits(one, other, entry, also); holds {
+		_, isKnown := c.claims[k]
+		holds := isKnown || c.onlyAdmits(one, other, entry, also)
+		if holds {
 			c.claims[k] = p
 		}
 		return holds
@@ -269,7 +274,10 @@ func (c *comparison) onlyAdmits(one, other audience, entry, also string) bool {
 	hasToken := slices.ContainsFunc(c.stored.UserTokens(), func(t *fsm.UserToken) bool { return t.User == p.name && t.Revoked == 0 })
 	inOne, inOther := one.site.known(p), other.site.known(p)
 	isSame := slices.Equal(inOne.groups, p.groups) && slices.Equal(inOther.groups, p.groups)
-	return hasToken || isSame || one.admits(inOne) && !other.admits(inOther)
+	if hasToken || isSame {
+		return true
+	}
+	return one.admits(inOne) && !other.admits(inOther)
 }
 
 // candidates returns the least that users need to satisfy some lists of entries: one entry that is in all of them, or else one of the
@@ -306,7 +314,8 @@ func (c *comparison) isImplied(k claim) bool {
 	for other, pattern := range c.claims {
 		forAccounts := other.entry == fsm.ToSignedIn && k.entry != fsm.ToAnyone
 		forEntry := other.entry == k.entry || other.entry == k.also
-		hasUsers := (forAccounts || forEntry) && (other.also == "" || other.also == k.also)
+		needsNoMore := other.also == "" || other.also == k.also
+		hasUsers := (forAccounts || forEntry) && needsNoMore
 		if other == k || other.admits != k.admits || !hasUsers {
 			continue
 		}
@@ -314,7 +323,8 @@ func (c *comparison) isImplied(k claim) bool {
 		isWhole := other.place == pattern.Place // It is not limited to a path in a document.
 		hasPlace := other.place == k.place || other.place == c.claims[k].Place
 		hasPath := k.place.Path != "" && other.place == grant.Place{Path: k.place.Path}
-		if hasPlace || hasPath || mayBeWider && isWhole && pattern.Encloses(c.claims[k]) {
+		isWider := mayBeWider && isWhole && pattern.Encloses(c.claims[k])
+		if hasPlace || hasPath || isWider {
 			return true
 		}
 	}

@@ -43,6 +43,9 @@ func withoutImplied(lists [][]string) (out [][]string) {
 	return out
 }
 
+// Includes reports whether a list from Admitted names all users of an entry.
+func Includes(list []string, entry string) bool { return includes(list, []string{entry}) }
+
 // includes reports whether a sorted list names all users of another one.
 func includes(list, other []string) bool {
 	has := func(to string) bool {

@@ -96,7 +96,11 @@ func (g *grant) matchesDocument(name []byte) bool {
 
 // matchesPath reports whether the grant matches a path. The pattern /reports/* also matches /reports itself.
 func (g *grant) matchesPath(path []byte, anyCase bool) bool {
-	return g.path != "" && matches(g.path, path, anyCase) || g.folder != "" && matches(g.folder, path, anyCase)
+	// The search rules out most grants, and is much faster than a match that begins with a wildcard.
+	if g.path == "" || !anyCase && !bytes.Contains(path, g.needle) {
+		return false
+	}
+	return matches(g.path, path, anyCase) || g.folder != "" && matches(g.folder, path, anyCase)
 }
 
 // trimSlashes removes leading and trailing slashes. bytes.Trim would cost more than the matching that follows.

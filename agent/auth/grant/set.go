@@ -1,6 +1,7 @@
 package grant
 
 import (
+	"cmp"
 	"math/bits"
 	"slices"
 	"strings"
@@ -46,6 +47,7 @@ type grant struct {
 	literal        int    // length of the prefix of document that has no wildcards
 	document, path string // patterns; one of them is empty
 	folder         string // path without its trailing /*; "" if it has none
+	needle         []byte // a text that every path which matches contains
 	shown          string // the pattern as it was written
 	reach          string // see fsm.Grant
 	to             []string
@@ -73,6 +75,7 @@ func New(rows []*fsm.Grant, application string, names Names) *Set {
 		if g.folder == g.path {
 			g.folder = ""
 		}
+		g.needle = needleOf(cmp.Or(g.folder, g.path))
 		for i, to := range row.To {
 			g.to[i] = names.Entry(to)
 		}
@@ -80,6 +83,17 @@ func New(rows []*fsm.Grant, application string, names Names) *Set {
 	}
 	s.nobody = s.Holder("", nil)
 	return s
+}
+
+// needleOf returns the longest part of a pattern that has no wildcard.
+func needleOf(pattern string) []byte {
+	longest := ""
+	for part := range strings.FieldsFuncSeq(pattern, func(c rune) bool { return c == '*' || c == '?' }) {
+		if len(part) > len(longest) {
+			longest = part
+		}
+	}
+	return []byte(longest)
 }
 
 // Key normalizes a document name, path or pattern for comparison.
@@ -138,9 +152,12 @@ func (s *Set) Holder(user string, in func(group string) bool) *Holder {
 	}
 	asked := map[string]bool{}
 	member := func(group string) bool {
+		if in == nil {
+			return false
+		}
 		is, known := asked[group]
 		if !known {
-			is = in != nil && in(group)
+			is = in(group)
 			asked[group] = is
 		}
 		return is

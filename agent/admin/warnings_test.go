@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // run simulates one run of a task on n1, which ends with the given error.
@@ -275,6 +276,31 @@ func testLibraryWarnsOfQuotaAndMissingFiles(t *testing.T) {
 			t.Errorf("%s: the library's warnings are %v, want %v", tt.name, got, tt.want)
 		}
 	}
+}
+
+func TestEveryNodeWarnsOfAnEngineForAppsWithoutAReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		r.seedApp() // with a replica on alpha
+		load := peer.Load{Engines: []peer.EngineLoad{{Name: api.AppsLibrary, ListHash: 1}}}
+		r.tr.morePeers = []peer.Peer{{ID: n2, Name: "beta", Status: peer.StatusAlive, Load: load}}
+		warns := func() bool {
+			all, err := r.client(n1, r.tok.Viewer).Warnings(t.Context())
+			testkit.OK(t, err)
+			return slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.ID == "library_behind/apps/beta/engine" })
+		}
+
+		r.tr.Advance(time.Minute)
+		if !warns() {
+			t.Error("alpha does not warn that beta gets no users of apps")
+		}
+		r.tr.Must(t, &fsm.ReportCarrier{
+			Node: n2, Library: r.tr.FSM.View().Library(api.AppsLibrary).ID(), Disk: bytes.Repeat([]byte{3}, 16), Folder: "/srv/usher/apps",
+		})
+		if warns() {
+			t.Error("alpha still warns although beta has a replica")
+		}
+	})
 }
 
 func TestReplicaWarningsAreShownOnOtherNodes(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm"
@@ -63,6 +64,9 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 			}
 			// If this state and that of the engine's node differ, the engine would otherwise go to the default application's users.
 			if e.FromCluster && owners.of(e.Name).EngineURL(e.Name) == "" {
+				continue
+			}
+			if library.HasOtherApps(v, n, &e) {
 				continue
 			}
 			d.Engines = append(d.Engines, candidateOf(n, p, e, self, site))

@@ -485,6 +485,24 @@ func Warnings(s overview.State) []api.Warning {
 		out = append(out, emptiedWarning(l, s.View.Carriers(l.ID()))...)
 		out = append(out, homeWarnings(s, l)...)
 	}
+	return append(out, otherAppsWarnings(s)...)
+}
+
+// otherAppsWarnings names the nodes to which the doors send no users of apps. A node that has just joined may still be opening its folder.
+func otherAppsWarnings(s overview.State) (out []api.Warning) {
+	for _, n := range s.View.Nodes() {
+		hasOtherApps := func(e peer.EngineLoad) bool { return library.HasOtherApps(s.View, n, &e) }
+		isSettled := s.Alive(n.ID) && s.Now.Time().Sub(n.Joined.Time()) >= time.Minute
+		if !isSettled || !slices.ContainsFunc(s.Peers.Of(n.ID).Load.Engines, hasOtherApps) {
+			continue
+		}
+
+		w := overview.NewWarning(api.WarnLibraryBehind, api.WarningObject{Kind: "library", Name: api.AppsLibrary},
+			"node "+n.Name+" gets no users of apps, because its folder is not a replica of library "+api.AppsLibrary,
+			"run usher library status "+api.AppsLibrary+" on "+n.Name+"; usher service start --apps there sets an earlier cluster's apps aside")
+		w.ID += "/" + n.Name + "/engine"
+		out = append(out, w)
+	}
 	return out
 }
 

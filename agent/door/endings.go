@@ -103,17 +103,40 @@ func (d *Door) closeStream(a *admission, err error) {
 	if wasOpen := d.admissions.remove(a); !wasOpen || err == nil {
 		return
 	}
-	why, node, dir := endingOf(err), a.Engine.Node(), d.cfg.Directory()
+
+	e := session.Ending{Party: *a.Party, What: session.EndedStream, Why: endingOf(err)}
+	node, dir := a.Engine.Node(), d.cfg.Directory()
 	switch {
 	case isClientError(err), node == d.cfg.Self, dir == nil: // The owner reports what it ends.
 	case d.sockets.isClosing():
-		why = ending.AgentStopped
+		e.Why = ending.AgentStopped
 	case d.peers.IsLost(dir, node):
-		why = ending.NodeLost
+		e.Why = ending.NodeLost
+	case e.Why == 0:
+		d.reportIfLost(e)
 	}
-	if why != 0 {
-		d.reportEnding(session.Ending{Party: *a.Party, What: session.EndedStream, Why: why})
+
+	if e.Why != 0 {
+		d.reportEnding(e)
 	}
+}
+
+// reportIfLost handles a connection that has broken without a known reason. If it went through another node, and a check finds that
+// node lost, it reports the ending, because an agent that has crashed cannot.
+func (d *Door) reportIfLost(e session.Ending) {
+	node := e.Engine.Node()
+	if node == d.cfg.Self {
+		return
+	}
+
+	checked := d.peers.Check(node)
+	d.spawn(func() {
+		<-checked
+		if dir := d.cfg.Directory(); dir != nil && d.peers.IsLost(dir, node) {
+			e.Why = ending.NodeLost
+			d.reportEnding(e)
+		}
+	})
 }
 
 // party returns whose request this is.

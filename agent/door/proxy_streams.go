@@ -138,7 +138,11 @@ func (ws *proxiedWebSocket) report(why ending.Reason) {
 func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	d := ws.d
 	defer d.active.leave()
-	ws.report(endingOf(err))
+	if why := endingOf(err); why != 0 || ws.w.SawClose() {
+		ws.report(why)
+	} else if !ws.ended.Swap(true) {
+		d.reportIfLost(session.Ending{Party: *ws.of, What: session.EndedWebSocket})
+	}
 	d.sockets.remove(ws)
 	d.admissions.remove(ws.admission)
 	if ws.lease != nil {

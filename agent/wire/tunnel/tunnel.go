@@ -108,6 +108,9 @@ func (t *Tunnel) Stats() Stats {
 		FramesToServer: c.FramesToServer.Load(), FramesToClient: c.FramesToClient.Load()}
 }
 
+// SawClose reports whether either end has sent a close frame.
+func (t *Tunnel) SawClose() bool { return t.up.sawClose.Load() || t.down.sawClose.Load() }
+
 // Shutdown asks both ends to close with the given code (RFC 6455 7.4). A code that must not be sent is replaced with 1001. Each end
 // gets a close frame after its current frame, and nothing after that. The connections are closed once both ends have responded or
 // grace has passed. Shutdown does not wait, and only its first call has an effect.
@@ -231,7 +234,7 @@ func (t *Tunnel) broken(err error) bool {
 	case errors.As(err, &frame), errors.Is(err, os.ErrDeadlineExceeded):
 		return true
 	}
-	return !t.lifecycle.closing && !t.bothEnded() && !t.up.sawClose.Load() && !t.down.sawClose.Load()
+	return !t.lifecycle.closing && !t.bothEnded() && !t.SawClose()
 }
 
 func (t *Tunnel) sendClose(code uint16) {

@@ -132,7 +132,7 @@ func (p *runFiles) keptNote() (notes []string) {
 	n := p.r.libs.cfg.Node
 	node := nameOf(n.View(), n.Self)
 	if len(p.undone.Changes) > 0 {
-		heading := fmt.Sprintf("%s, so these changes were undone, whoever made them; %s has set the files and this list aside in %s",
+		heading := fmt.Sprintf("%s, so these changes were undone, including any that users made; %s has set the files and this list aside in %s",
 			failureText(p.undone), node, p.f.Place(p.keeping.Aside))
 		return []string{listed(p.r.name, append([]string{heading}, p.undone.Changes...))}
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // An importer deletes what it has booked. If those deletions waited for an operator, the next run would book the files again on another
-// node. So all deletions during such a run are exempt from confirmation, whoever made them, and a mass deletion is reported instead.
+// node. So all deletions during such a run are exempt from confirmation, even those of users, and a mass deletion is reported instead.
 
 // exemption lasts from the start of a run until its deletions are published. It is guarded by replica.mu.
 type exemption struct {

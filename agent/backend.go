@@ -236,6 +236,9 @@ func (b *backend) CloseSession(id string) bool {
 	return err == nil && b.door.CloseSession(sid, ending.Closed)
 }
 
+// CloseSharedSessions implements admin.Backend.
+func (b *backend) CloseSharedSessions(engine string) { b.door.CloseSharedSessions(engine) }
+
 // MoveSession implements admin.Backend.
 func (b *backend) MoveSession(ctx context.Context, id string, m rpc.SessionMove) (out rpc.SessionMoved, err error) {
 	sid, err := session.ParseID(id)

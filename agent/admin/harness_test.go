@@ -507,6 +507,8 @@ func (b *fakeBackend) CloseSession(id string) bool {
 	return len(b.sessions) < n
 }
 
+func (b *fakeBackend) CloseSharedSessions(string) {}
+
 func (b *fakeBackend) MoveSession(_ context.Context, id string, m rpc.SessionMove) (rpc.SessionMoved, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -168,6 +168,10 @@ func testEveryResponseMatchesItsOpenAPISchema(t *testing.T) {
 	r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{
 		Name: "sales", Hosts: []string{"sales.example"}, Engines: []string{"sales*"},
 	}})
+	r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{
+		Name: "far", Hosts: []string{"far.example"}, EngineURLs: []string{"http://192.0.2.1"}, SharedURLs: []string{"http://192.0.2.1"},
+	}})
+	r.tr.Must(t, &fsm.SetEngine{ID: peer.MakeEngineID(n1, "far"), State: peer.StateDraining})
 	for _, name := range []string{"sales", "used"} { // a provider in use cannot be removed
 		r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{
 			Name: name, Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"},
@@ -214,6 +218,7 @@ func testEveryResponseMatchesItsOpenAPISchema(t *testing.T) {
 		q := r.sampleRequest(rt)
 		q.path = strings.NewReplacer(
 			"/v1/sessions/nothing", "/v1/sessions/s1",
+			"/builtin/sessions", "/far/sessions",
 			"/v1/providers/sales/use", "/v1/providers/used/use",
 			"/v1/providers/sales/metadata", "/v1/providers/saml/metadata",
 			"sales@2026-01-01T00:00:00Z", id.String(),

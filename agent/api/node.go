@@ -147,7 +147,7 @@ type Engine struct {
 	// present owner. Routes for one engine accept it under any node.
 	Shared    bool  `json:"shared,omitempty"`
 	ReachedBy []Ref `json:"reached_by,omitempty"` // if Shared: the running nodes whose probes it passes
-	// AbsentSessions counts those of a shared engine's Sessions whose node has stopped. They cannot be listed, moved or closed until
+	// AbsentSessions counts those of a shared engine's Sessions whose node has stopped. They cannot be listed or moved until
 	// their next request.
 	AbsentSessions int `json:"absent_sessions,omitempty"`
 	// SameServer names the active shared engines of other applications that have this one's URL. Lists omit it.
@@ -337,6 +337,12 @@ func (c *Client) Engine(ctx context.Context, id peer.EngineID, opts ...Option) (
 // DrainEngine stops new sessions on one engine, but lets existing ones continue. Only s.Reason may be set.
 func (c *Client) DrainEngine(ctx context.Context, id peer.EngineID, s StateChange, opts ...Option) (Engine, error) {
 	return exchange[Engine](ctx, c, http.MethodPost, enginePath(id)+"/drain", s, opts)
+}
+
+// CloseEngineSessions ends all sessions of a shared engine that is draining, including Engine.AbsentSessions.
+func (c *Client) CloseEngineSessions(ctx context.Context, id peer.EngineID, opts ...Option) error {
+	_, err := exchange[Nothing](ctx, c, http.MethodDelete, enginePath(id)+"/sessions", nil, opts)
+	return err
 }
 
 // ActivateEngine lets a drained engine take sessions again.

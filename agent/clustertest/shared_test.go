@@ -430,3 +430,30 @@ func TestApplicationBelowAPrefixGetsTheRootAndTheOriginalURL(t *testing.T) {
 		}
 	})
 }
+
+func TestClosingTheSessionsOfADrainingServerIncludesThoseWhoseNodeHasStopped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 3, 2)
+		c.share()
+		owner, other := c.owner()
+		b := c.userOn("wiki", owner)
+		owner.Stop()
+		time.Sleep(4 * time.Second)
+
+		e, client := c.enginesAt(other)[0], other.API()
+		if err := client.CloseEngineSessions(t.Context(), e.ID); err == nil || e.AbsentSessions == 0 {
+			t.Fatalf("closing the %d absent sessions of an active server returned %v, want some, and an error", e.AbsentSessions, err)
+		}
+		c.succeeds(client.DrainEngine(t.Context(), e.ID, api.StateChange{}))
+		testkit.OK(t, client.CloseEngineSessions(t.Context(), e.ID))
+
+		owner.Start()
+		c.awaitRoutes()
+		time.Sleep(4 * time.Second)
+		if e := c.enginesAt(other)[0]; e.Sessions != 0 {
+			t.Errorf("the server has %d sessions after their node has returned, want 0", e.Sessions)
+		}
+		c.wantServer("after the deadline", b, "wiki-2")
+	})
+}

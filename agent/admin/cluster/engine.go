@@ -3,7 +3,9 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -147,6 +150,45 @@ func (h *handlers) drainEngine(c *rest.Call, in api.StateChange) (api.Engine, er
 			"leave them out")
 	}
 	return h.setEngine(c, &fsm.SetEngine{State: peer.StateDraining, Reason: in.Reason})
+}
+
+// closeSharedSessions asks every running route of the engine. One that is down learns of the endings from the others when it returns.
+func (h *handlers) closeSharedSessions(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	s := h.Overview.State(c.Backend().View())
+	name := c.Request.PathValue("engine")
+	all, isShared := s.Routes()[name]
+	if !isShared || s.View.EngineWish(peer.MakeEngineID(s.Self, name)).State != peer.StateDraining {
+		return api.Nothing{}, rest.Invalid(fmt.Sprintf("%q is not a shared engine that is draining", excerpt.Of(name, 64)),
+			"drain it first with usher node drain --engine NAME, or end single sessions with usher session close")
+	}
+
+	var others []peer.ID
+	for _, r := range all {
+		if r.Node.ID != s.Self && s.Alive(r.Node.ID) {
+			others = append(others, r.Node.ID)
+		}
+	}
+
+	c.Backend().CloseSharedSessions(name)
+	failures := make(chan error, len(others))
+	fanout.Each(c.BoundedContext(), rest.RefsOf(s.View, others), func(ctx context.Context, n api.Ref) {
+		if err := c.Peers().CloseSharedSessions(ctx, n.ID, name); err != nil {
+			failures <- rest.NewProblem(http.StatusBadGateway, api.CodeUnreachable,
+				"node "+n.Name+" has not ended the sessions: "+err.Error(), "upgrade or check that node, and try again")
+		}
+	})
+	if len(failures) > 0 {
+		return api.Nothing{}, <-failures
+	}
+
+	// This is not a Raft command and leaves no audit row, so log it.
+	c.Log().Info().Str("actor", c.Caller.Actor("").String()).Str(logs.Engine, name).Msg("all sessions of an engine closed by request")
+	return api.Nothing{}, nil
+}
+
+func internalCloseSharedSessions(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	c.Backend().CloseSharedSessions(c.Request.PathValue("engine"))
+	return api.Nothing{}, nil
 }
 
 func (h *handlers) activateEngine(c *rest.Call, in api.StateChange) (api.Engine, error) {

@@ -43,6 +43,10 @@ func (h *handlers) nodeRoutes() []rest.Route {
 		rest.WriteRoute(http.MethodPost, "/v1/engines/{node}/{engine}/drain", fsm.KindSetEngine,
 			"Drain one engine of a node: it keeps its sessions and gets no new ones", h.drainEngine, rest.WithScope, rest.WithCondition,
 			rest.WithOptionalBody),
+		rest.ActionRoute(http.MethodDelete, "/v1/engines/{node}/{engine}/sessions", fsm.RoleOperator,
+			"End all sessions of a shared engine that is draining, including those whose node has stopped", h.closeSharedSessions),
+		rest.InternalRoute(http.MethodDelete, "/v1/internal/engines/{engine}/sessions",
+			"End all sessions of a shared engine that this node knows", internalCloseSharedSessions),
 		rest.WriteRoute(http.MethodPost, "/v1/engines/{node}/{engine}/activate", fsm.KindSetEngine,
 			"Activate a drained engine: it gets new sessions", h.activateEngine, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
 	}

@@ -60,6 +60,8 @@ type Backend interface {
 	TestRule(t api.RuleTest) (fits bool, engines []api.RuleTestEngine)
 	// CloseSession ends a local session. It returns false if the session is not on this node.
 	CloseSession(id string) bool
+	// CloseSharedSessions ends all sessions of a shared engine that this node knows.
+	CloseSharedSessions(engine string)
 	// MoveSession moves a local session to another engine or, with m.Choose, only chooses that engine. If the session cannot be
 	// moved, the error is a *SessionStaysError.
 	MoveSession(ctx context.Context, id string, m rpc.SessionMove) (rpc.SessionMoved, error)

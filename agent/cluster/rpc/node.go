@@ -244,6 +244,11 @@ func (c *Client) CloseSession(ctx context.Context, node peer.ID, id string) (boo
 	return err == nil, err
 }
 
+// CloseSharedSessions ends all sessions of a shared engine that a node knows.
+func (c *Client) CloseSharedSessions(ctx context.Context, node peer.ID, engine string) error {
+	return c.Call(ctx, node, http.MethodDelete, "/v1/internal/engines/"+url.PathEscape(engine)+"/sessions", nil, new(api.Nothing))
+}
+
 // Sessions returns up to limit of a node's sessions, starting after cursor.
 func (c *Client) Sessions(ctx context.Context, node peer.ID, of SessionFilter, limit int, cursor string) (api.List[api.Session], error) {
 	values := url.Values{"limit": {strconv.Itoa(limit)}}

@@ -5,6 +5,7 @@ import (
 	"maps"
 
 	"github.com/ushercluster/usher/agent/door/affinity"
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -72,6 +73,28 @@ func (o *Owner) movedElsewhere(c *Claim) peer.EngineID {
 		return ""
 	}
 	return o.routes().Owner(trace.Engine)
+}
+
+// hasEndedDuringDrain reports whether a cookie is about to bring a session back to a draining shared engine after its trace has
+// expired. Only the trace shows the end of a session that no node had; see EndShared.
+func (o *Owner) hasEndedDuringDrain(e *LocalEngine, c *Claim) bool {
+	isCookie := c.Open == "" && c.History == nil
+	if !isCookie || !o.routes().Has(c.Engine) || o.cfg.Assigned(e.ID) != peer.StateDraining {
+		return false
+	}
+
+	trace, exists := o.traces.Find(affinity.OfSession(c.Session))
+	return exists && !trace.Open
+}
+
+// EndShared ends all sessions of a shared engine, including those whose node has stopped, which exist only as traces.
+func (o *Owner) EndShared(engine string, why ending.Reason) {
+	if e := o.Engines()[engine]; e != nil {
+		for _, r := range o.table.SessionsOn(e) {
+			o.End(r.ID, why)
+		}
+	}
+	o.traces.Expire(engine, nil)
 }
 
 // dropRerouted forgets the idle sessions that have since been used through another node. They have not ended, so they keep their seats

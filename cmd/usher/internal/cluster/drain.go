@@ -271,6 +271,8 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 	if err != nil {
 		return err
 	}
+
+	var absentRemain error // why the sessions whose node has stopped could not be ended
 	polls, began, what := 0, c.Now(), engineText(e)
 	err = c.PollUntil(func(g *command.Progress) (bool, error) {
 		if e, err = command.InvokeWith(c, c.API.Engine, e.ID, api.Stale()); err != nil {
@@ -287,10 +289,15 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 		g.Show("%s is draining: %s, %s", what, left, output.Duration(c.Now().Sub(began)))
 		polls++
 		overdue := deadline > 0 && c.Now().Sub(began) >= deadline
-		isEmpty := e.Sessions == 0 && len(e.Runs) == 0 || overdue && e.Sessions == e.AbsentSessions
-		over := isEmpty && polls >= settledPolls
+		isEmpty := e.Sessions == 0 && (len(e.Runs) == 0 || overdue)
+		cannotEndMore := absentRemain != nil && e.Sessions == e.AbsentSessions
+		over := (isEmpty || cannotEndMore) && polls >= settledPolls
 		if overdue && !over {
-			return false, endSessions(c, e.ID)
+			err := endSessions(c, e.ID)
+			if err == nil && e.AbsentSessions > 0 { // This fails if an agent has an earlier version.
+				absentRemain = c.Do(func(ctx context.Context) error { return c.API.CloseEngineSessions(ctx, e.ID) })
+			}
+			return false, err
 		}
 		return over, mover.moveAll(g)
 	})
@@ -302,7 +309,8 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 		for _, twin := range e.SameServer {
 			o.Warnings([]string{"the same server still takes users as engine " + twin + "; before you stop it: usher node drain --engine " + twin})
 		}
-		if e.AbsentSessions > 0 {
+		if absentRemain != nil && e.AbsentSessions > 0 {
+			o.Warnings([]string{"cannot end all sessions: " + output.Printable(absentRemain.Error())})
 			o.Line("%s has reached its deadline with %s left, idle since their node stopped; their users return to it until you stop it",
 				what, output.Plural(e.AbsentSessions, "session"))
 			return

@@ -18,7 +18,7 @@ smoke         ci   the demo and development agents as processes, which are kille
 deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
 systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, and apps with data
 pages         all  open pages in Chromium survive lost connections, lost agents and an upgrade, on three machines
-balancer      all  two nodes in front of Shiny and Jupyter servers lose power in turn, and so do two HAProxys
+balancer      all  what users lose when nodes and servers fail, behind two nodes and behind two HAProxys
 printed       all  the commands of the README and of the guides, as printed, on three machines and a laptop
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
 containers    all  the image forms a cluster; backup and recovery with Docker Compose on Podman

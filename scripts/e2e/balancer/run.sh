@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# Checks the setup of docs/serve/from-nginx-or-haproxy.md on Debian machines with systemd: two nodes with keepalived serve two Shiny and
-# two Jupyter servers on a third machine. The nodes lose power in turn, and every user must return to their server and kernel. Two
-# HAProxys are the control. It needs root, debootstrap, micromamba and a cgroup2 mount.
+# Checks the setup of docs/serve/from-nginx-or-haproxy.md on Debian machines with systemd: two nodes with keepalived, and servers on a third
+# machine. Two HAProxys are the control. It needs root, debootstrap, micromamba and a cgroup2 mount.
 #
-#   ./scripts/e2e/balancer/run.sh [usher|haproxy]    both by default; USHER_BINARY may name the binary
+#   ./scripts/e2e/balancer/run.sh [power|events]    both by default; USHER_BINARY may name the binary
+#
+# power: the nodes lose power in turn, and every user of Shiny and Jupyter must return to their server and kernel.
+# events: nodes and servers stop, restart, fail and drain, and users must lose no more with usher than with HAProxy.
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
@@ -11,6 +13,8 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/debian.sh"
 # shellcheck source=scripts/kit/machines.sh
 . "$(dirname "$0")/../../kit/machines.sh"
+# shellcheck source=scripts/e2e/balancer/events.sh
+. "$(dirname "$0")/events.sh"
 cd "$(dirname "$0")/../../.."
 
 here=scripts/e2e/balancer
@@ -30,6 +34,7 @@ start_servers() {
     serve python -m jupyter_server --allow-root --ip=10.0.0.3 --port="$port" --IdentityProvider.token= \
       --ServerApp.allow_remote_access=True --ServerApp.disable_check_xsrf=True
   done
+  start_plain_servers
   for port in 3838 3839 8888 8889; do expect "the server on port $port responds" retry 180 responds "10.0.0.3:$port"; done
 }
 
@@ -44,6 +49,10 @@ set_up_usher() {
     --engine http://10.0.0.3:3838 --engine http://10.0.0.3:3839
   expect "Jupyter is added" guest 1 usher application add jupyter --host jupyter.example.com --preset jupyter \
     --engine http://10.0.0.3:8888 --engine http://10.0.0.3:8889
+  expect "the pair of plain servers is added" guest 1 usher application add pair --host pair.example.com \
+    --setting 'engine.health_probe=/health 200' --engine http://10.0.0.11 --engine http://10.0.0.12
+  expect "the single one is added" guest 1 usher application add single --host single.example.com \
+    --setting 'engine.health_probe=/health 200' --engine http://10.0.0.13
   expect "a stopping door waits for keepalived" guest 1 usher setting set door.shutdown_delay 6s
 }
 
@@ -69,27 +78,35 @@ power_cut() {
   start_keepalived "$2"
 }
 
+run_power() {
+  expect "users arrive" users arrive
+  power_cut "$1" $((3 - $(holder))) 'without the address'
+  for _ in 1 2; do power_cut "$1" "$(holder)" 'with the address'; done
+}
+
 inside() {
-  local n balancer
+  local n balancer part
   trap 'power_off_all 2>/dev/null' EXIT
   create_machines
   start_servers
-  [ $# != 0 ] || set -- usher haproxy
-  for balancer in "$@"; do
+  touch "$work/results"
+  [ $# != 0 ] || set -- events power
+
+  for balancer in usher haproxy; do
     "set_up_$balancer"
     for n in 1 2; do start_keepalived "$n"; done
-    expect "users arrive" users arrive
-    power_cut "$balancer" $((3 - $(holder))) 'without the address'
-    for _ in 1 2; do power_cut "$balancer" "$(holder)" 'with the address'; done
+    for part in "$@"; do "run_$part" "$balancer"; done
     for n in 1 2; do expect "$balancer stops" guest "$n" systemctl disable --now keepalived "$balancer"; done
   done
+
   cat "$work/results"
+  [ ! -e "$work/counts" ] || events compare
 }
 
 main() {
   work=$(mktemp -d)
   trap 'rm -rf --one-file-system "$work"' EXIT
-  make_image "$here/app.R"
+  make_image "$here/app.R" "$here/server.py"
   cp docs/examples/keepalived.conf "$work/image/etc/keepalived"
   cp "$here/haproxy.cfg" "$work/image/etc/haproxy"
   rm "$work"/image/etc/systemd/system/multi-user.target.wants/{haproxy,keepalived}.service
@@ -100,6 +117,6 @@ case ${1:-} in
   -h | --help) help ;;
   --boot) boot "$2" "$3" ;;
   --inside) work=$2 && inside "${@:3}" ;;
-  '' | usher | haproxy) main "$@" ;;
-  *) usage_error "there is no balancer $1" ;;
+  '' | power | events) main "$@" ;;
+  *) usage_error "there is no part $1" ;;
 esac

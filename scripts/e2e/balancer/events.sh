@@ -1,0 +1,77 @@
+# shellcheck shell=bash disable=SC2154 # run.sh sets the variables
+# The part "events" of run.sh. The application pair has plain servers at 10.0.0.11 and 10.0.0.12, and single has one at 10.0.0.13.
+
+events() { "$work/frameworks/bin/python" "$here/events.py" "$1" "$work/counts" "${@:2}"; }
+
+start_plain_servers() {
+  local host
+  for host in 11 12 13; do
+    guest 3 ip address add "10.0.0.$host/24" dev eth0
+    start_plain_server "$host"
+  done
+}
+
+start_plain_server() { guest 3 systemd-run --quiet --collect --unit "plain-$1" "$frameworks/bin/python" /root/server.py "10.0.0.$1"; }
+
+restart_server() {
+  guest 3 systemctl stop "plain-$1"
+  sleep 2
+  start_plain_server "$1"
+}
+
+# silence_server HOST outlasts the 25 seconds after which usher moves a silent server's users.
+silence_server() {
+  guest 3 ip address delete "10.0.0.$1/24" dev eth0
+  sleep 35
+  guest 3 ip address add "10.0.0.$1/24" dev eth0
+}
+
+fail_health() {
+  local files=("${@/#//run/ill-10.0.0.}")
+  guest 3 touch "${files[@]}"
+  sleep 15
+  guest 3 rm "${files[@]}"
+}
+
+# set_state BALANCER drain|ready changes the state of the pair's first server.
+set_state() {
+  local n
+  case $1,$2 in
+    usher,drain) guest 1 usher node drain --engine pair --detach ;;
+    usher,ready) guest 1 usher node activate --engine pair ;;
+    *) for n in 1 2; do echo "set server pair/a state $2" >"/dev/tcp/10.0.0.$n/9999"; done ;;
+  esac
+}
+
+# measure BALANCER EVENT APPLICATION COMMAND... runs the command while users work.
+measure() {
+  step "$1: $2"
+  coproc USERS { events count "$1" "$2" "$3"; }
+  local pid=$USERS_PID stop=${USERS[1]}
+  read -r -u "${USERS[0]}" _ || fail "the users could not begin"
+
+  expect "the event happens" "${@:4}"
+  sleep 8 # Both balancers need up to six seconds to react.
+
+  echo >&"$stop"
+  wait "$pid" || fail "the users could not finish"
+  tail -n 1 "$work/counts"
+}
+
+stop_node() {
+  measure "$1" "the $3 node stops" pair guest "$2" systemctl stop "$1"
+  guest "$2" systemctl start "$1"
+  start_keepalived "$2"
+}
+
+run_events() {
+  stop_node "$1" $((3 - $(holder))) passive
+  stop_node "$1" "$(holder)" active
+  measure "$1" 'the only server restarts' single restart_server 13
+  measure "$1" 'one server restarts' pair restart_server 11
+  measure "$1" 'one server falls silent' pair silence_server 11
+  measure "$1" 'one health page fails' pair fail_health 11
+  measure "$1" 'all health pages fail' pair fail_health 11 12 13
+  measure "$1" 'one server is drained' pair set_state "$1" drain
+  set_state "$1" ready
+}

@@ -437,7 +437,8 @@ func TestClosingTheSessionsOfADrainingServerIncludesThoseWhoseNodeHasStopped(t *
 		c := newSharedCluster(t, 3, 2)
 		c.share()
 		owner, other := c.owner()
-		b := c.userOn("wiki", owner)
+		early := c.userOn("wiki", owner)
+		late := c.userOn("wiki", owner)
 		owner.Stop()
 		time.Sleep(4 * time.Second)
 
@@ -447,6 +448,7 @@ func TestClosingTheSessionsOfADrainingServerIncludesThoseWhoseNodeHasStopped(t *
 		}
 		c.succeeds(client.DrainEngine(t.Context(), e.ID, api.StateChange{}))
 		testkit.OK(t, client.CloseEngineSessions(t.Context(), e.ID))
+		c.wantServer("while their node is down", early.At(other), "wiki-2")
 
 		owner.Start()
 		c.awaitRoutes()
@@ -454,6 +456,6 @@ func TestClosingTheSessionsOfADrainingServerIncludesThoseWhoseNodeHasStopped(t *
 		if e := c.enginesAt(other)[0]; e.Sessions != 0 {
 			t.Errorf("the server has %d sessions after their node has returned, want 0", e.Sessions)
 		}
-		c.wantServer("after the deadline", b, "wiki-2")
+		c.wantServer("after their node has returned", late, "wiki-2")
 	})
 }

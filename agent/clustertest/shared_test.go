@@ -448,6 +448,7 @@ func TestClosingTheSessionsOfADrainingServerIncludesThoseWhoseNodeHasStopped(t *
 		}
 		c.succeeds(client.DrainEngine(t.Context(), e.ID, api.StateChange{}))
 		testkit.OK(t, client.CloseEngineSessions(t.Context(), e.ID))
+		time.Sleep(4 * time.Second)
 		c.wantServer("while their node is down", early.At(other), "wiki-2")
 
 		owner.Start()

@@ -118,10 +118,10 @@ def count(application: str) -> dict[str, int]:
 def compare(rows: list[dict]) -> None:
     lost = {(row["balancer"], row["event"]): row for row in rows}
     worse = []
-    print(f"{'failed / moved / cut':28}{'usher':16}HAProxy")
+    print(f"{'failed / moved / cut':32}{'usher':16}HAProxy")
     for event in dict.fromkeys(row["event"] for row in rows):
         ours, theirs = lost["usher", event], lost["haproxy", event]
-        print(f"{event:28}" + "".join(f"{' / '.join(str(row[kind]) for kind in KINDS):16}" for row in (ours, theirs)))
+        print(f"{event:32}" + "".join(f"{' / '.join(str(row[kind]) for kind in KINDS):16}" for row in (ours, theirs)))
         for kind in KINDS:
             limit = EXPLAINED.get((event, kind), theirs[kind] + (IN_FLIGHT if kind == "failed" else 0))
             if ours[kind] > limit:

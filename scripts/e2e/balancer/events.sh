@@ -67,6 +67,7 @@ stop_node() {
 run_events() {
   stop_node "$1" $((3 - $(holder))) passive
   stop_node "$1" "$(holder)" active
+  stop_node "$1" $((3 - $(holder))) 'other passive' # One node may own both servers, so each must be the passive one once.
   measure "$1" 'the only server restarts' single restart_server 13
   measure "$1" 'one server restarts' pair restart_server 11
   measure "$1" 'one server falls silent' pair silence_server 11

@@ -119,7 +119,7 @@ func (d *drainer) due() (func(session.Info) bool, ending.Reason) {
 			if postponed && !d.blocksHome(s) { // A home cannot wait, because it admits no new users until it has moved.
 				return false
 			}
-			return !d.keeps(v, s) && !slices.ContainsFunc(s.Documents, d.homes.IsStuck)
+			return !d.keeps(v, s) && !slices.ContainsFunc(s.Documents, d.homes.KeepsSessions)
 		}, ending.Drained
 	}
 	tabsOnly := slices.DeleteFunc(v.EnginesAt(n), func(name string) bool {

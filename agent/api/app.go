@@ -60,6 +60,17 @@ type AppNode struct {
 	Bytes     int64  `json:"bytes"`
 
 	CPUPercent int `json:"cpu_percent,omitempty"` // the average over about 10 seconds; 100 is one core
+
+	Running []AppVersion `json:"running,omitempty"` // newest first; engines of earlier releases do not report it
+}
+
+// AppVersion is a version of an app that has processes on one engine. After a reload or a new secret, it can be listed twice.
+type AppVersion struct {
+	Version   string    `json:"version"`
+	Outdated  bool      `json:"outdated,omitempty"` // these processes get no new users
+	Processes int       `json:"processes"`
+	Users     int       `json:"users"`
+	Started   time.Time `json:"started"` // of the oldest of them
 }
 
 // Apps is the response to GET /v1/apps.
@@ -96,6 +107,8 @@ type Trial struct {
 	Output  []string `json:"output,omitempty"` // the last lines of the build and the process, unless it is ready without a warning
 
 	Warning string `json:"warning,omitempty"` // the app is ready, but the check of a session has failed or has no result
+
+	OlderPages int `json:"older_pages,omitempty"` // if the app is ready: the open pages that remain on outdated processes
 
 	// Written lists the node's folders with files that an app without data: true has saved. Only a trial without an ID has it.
 	Written []string `json:"written,omitempty"`
@@ -208,7 +221,7 @@ func (c *Client) AppSecrets(ctx context.Context, app string, opts ...Option) (Li
 	return get[List[Secret]](ctx, c, appPath(app)+"/secrets", opts)
 }
 
-// PutAppSecret sets an environment variable of an app to one line of at most fsm.MaxSecretBytes.
+// PutAppSecret sets an environment variable of an app to at most fsm.MaxSecretBytes. Line breaks need feature level 15.
 func (c *Client) PutAppSecret(ctx context.Context, app, name, value string, opts ...Option) (Secret, error) {
 	return exchange[Secret](ctx, c, http.MethodPut, appPath(app)+"/secrets/"+segment(name), SecretValue{value}, opts)
 }

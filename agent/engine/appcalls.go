@@ -9,6 +9,9 @@ import (
 	"os"
 	"os/user"
 	"strconv"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
 )
 
 // This file has the calls that only usher's own engine for apps offers. See ADR 0082.
@@ -25,6 +28,60 @@ type AppsReport struct {
 	OwnHosts      bool `json:"own_hosts,omitempty"`      // likewise
 
 	Retiring string `json:"retiring,omitempty"` // after POST retire, the engine's version
+}
+
+// Versions makes the call GET versions, which lists the running versions of each app. It returns nil if that fails, as it does with the
+// engine of an earlier release.
+func (e *Engine) Versions(ctx context.Context) (byApp map[string][]api.AppVersion) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+
+	resp, err := e.roundTrip(ctx, request{method: http.MethodGet, target: e.cfg.API.Prefix + "versions", secret: true, limit: 4 << 20})
+	if err != nil || resp.status != http.StatusOK || json.Unmarshal(resp.body, &byApp) != nil {
+		return nil
+	}
+	return byApp
+}
+
+// StopRequest is the body of POST stop, which stops an app without cutting its work. The agent repeats it until the state is StopDone,
+// and only then ends the app's sessions.
+type StopRequest struct {
+	Document string `json:"document"`
+	Held     bool   `json:"held,omitempty"` // the agent has been holding new requests; without that, the engine stops nothing
+}
+
+// Stop is the response to POST stop.
+type Stop struct {
+	State string `json:"state"`
+}
+
+// The states of a Stop.
+const (
+	StopServing = "serving" // the app has work in the background, and should get new requests meanwhile
+	StopWaiting = "waiting" // new requests must wait, so that the app comes to rest
+	StopDone    = "done"    // no process is left that has served users
+)
+
+// Stop makes the call POST stop, and reports whether the state is StopServing or StopDone. The stop is also done if the engine is dead, or
+// does not know the call or the app.
+func (e *Engine) Stop(ctx context.Context, app string, held bool) (serves, done bool) {
+	if e.DeadFor() > 0 {
+		return false, true
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	body, _ := json.Marshal(StopRequest{app, held}) // Encoding a string cannot fail.
+	resp, err := e.roundTrip(ctx, request{method: http.MethodPost, target: e.cfg.API.Prefix + "stop", body: body, secret: true})
+	if err != nil { // A slow response is no proof that the app is at rest.
+		return false, false
+	}
+
+	var out Stop
+	if resp.status != http.StatusOK || json.Unmarshal(resp.body, &out) != nil {
+		return false, true
+	}
+	return out.State == StopServing, out.State == StopDone
 }
 
 // TrialRequest is the body of POST trial. The first request with an ID begins a trial start, and later ones return its state.
@@ -52,6 +109,8 @@ type Trial struct {
 	Output  []string `json:"output,omitempty"`
 	Warning string   `json:"warning,omitempty"`
 	Written []string `json:"written,omitempty"`
+
+	OlderPages int `json:"older_pages,omitempty"`
 }
 
 // Try makes the call POST trial. ctx must have a deadline.

@@ -154,9 +154,47 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 	written := trials(api.Trial{Written: []string{"/var/lib/usher-apps/app-written/sales/*-3"}})
 	run("app deploy ./form --name sales", trial, written)
 
+	hasPages := api.Trial{State: api.TrialReady, Version: "0a1b2c3d", OlderPages: 2}
+	run(deploy, trial, trials(hasPages, ready, hasPages))
+	twoVersions := api.App{Name: "sales", Deployments: []api.Deployment{{At: commandtest.Ago(time.Minute)}}, Nodes: []api.AppNode{{
+		AppsEngine: api.AppsEngine{Node: api.Ref{Name: "bi-1"}}, Version: "0a1b2c3d", Processes: 3, Users: 5,
+		Running: []api.AppVersion{
+			{Version: "0a1b2c3d", Processes: 1, Users: 1, Started: commandtest.Ago(time.Minute)},
+			{Version: "9f8e7d6c", Outdated: true, Processes: 2, Users: 4, Started: commandtest.Ago(3 * time.Hour)},
+		},
+	}}}
+	run("app show sales", "GET /v1/apps/sales", twoVersions)
+	run("app list", "GET /v1/apps", api.Apps{Items: []api.App{twoVersions}})
+
 	// An engine that disappears during its trial is no success.
 	f.Now = func() time.Time { clock = clock.Add(time.Minute); return clock }
 	run("app rollback sales", trial, trials(ready, api.Trial{State: api.TrialStarting}), trials(ready))
 	varying := regexp.MustCompile(`"(id|changed)":"[^"]*"`)
 	commandtest.Golden(t, "app.txt", varying.ReplaceAllString(strings.ReplaceAll(text.String(), dir, "."), `"$1":"..."`))
+}
+
+func TestDeploymentFollowsOnlyLinksInsideItsFolder(t *testing.T) {
+	dir, f, server := t.TempDir(), newFixture(t), newFakeAPI(t)
+	testkit.OK(t, os.MkdirAll(filepath.Join(dir, "sales", "src"), 0o700))
+	for _, name := range []string{"private", "sales/app.R", "sales/src/utils.R"} {
+		commandtest.PutFile(t, filepath.Join(dir, name), "run()", 0o600)
+	}
+	for name, target := range map[string]string{
+		"copy.R": "src/utils.R", "lib": "src", "outside": "../private", "broken": "nothing", "src/circle": "..",
+	} {
+		if err := os.Symlink(target, filepath.Join(dir, "sales", name)); err != nil {
+			t.Skipf("this user cannot create links: %v", err)
+		}
+	}
+
+	server.fill()
+	got := strings.ReplaceAll(runCommand(t, f, server, "app", "deploy", filepath.Join(dir, "sales")), filepath.Join(dir, "sales"), "")
+	for text, want := range map[string]bool{
+		`"copy.R"`: true, `"lib/utils.R"`: true, `"outside"`: false,
+		"skipped /outside,": true, "skipped /broken,": true, "skipped /src/circle,": true, "skipped /lib/circle,": true,
+	} {
+		if strings.Contains(filepath.ToSlash(got), text) != want {
+			t.Errorf("want the requests and the output to contain %s: %t, got\n%s", text, want, got)
+		}
+	}
 }

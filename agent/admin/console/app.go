@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net/http"
 	"net/url"
@@ -86,7 +87,7 @@ func showApp(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	v.calls.gathered = true
-	p := &appPage{tablesPage: tablesPage{v, []table{v.appAccess(a), v.appNodes(a), v.appDeployments(a)}}, ShowsLog: v.May("author") || v.May("operator")}
+	p := &appPage{tablesPage: tablesPage{v, []table{v.appAccess(a), v.appNodes(a), v.appVersions(a), v.appDeployments(a)}}, ShowsLog: v.May("author") || v.May("operator")}
 	s := &pageModel{Title: a.Name, Lead: a.URL, Up: &link{v.T("Apps"), at("apps")}, Parts: []string{"app-log", "tables"}, Data: p}
 	all := []button{{Name: v.T("Open app"), Href: a.URL, Page: true, Off: !isWebAddress(a.URL)}}
 	if p.ShowsLog {
@@ -133,6 +134,27 @@ func (v *request) appNodes(a api.App) table {
 	}
 	for _, n := range a.Missing {
 		t.Rows = append(t.Rows, row{Name: n.Name, Cells: []cell{{Badge: badge{"warn", "wait", v.T("does not respond")}}, {}, {}}})
+	}
+	return t
+}
+
+func (v *request) appVersions(a api.App) table {
+	t := table{
+		Title: v.T("Running versions"), Of: v.T("Version"), Head: []string{v.T("Node"), v.T("State"), v.T("Users"), v.T("Started")},
+		None: v.T("No engine reports a running version."),
+	}
+	for _, n := range a.Nodes {
+		for _, running := range n.Running {
+			state := badge{"on", "on", v.T("current")}
+			if running.Outdated {
+				state = badge{"", "wait", v.T("outdated")}
+			}
+
+			t.Rows = append(t.Rows, row{
+				Key: fmt.Sprint(n.Node.Name, "/", n.Engine, "/", running.Version, "/", running.Outdated), Name: running.Version,
+				Cells: []cell{{Text: n.Node.Name}, {Badge: state}, {Text: v.Number(running.Users)}, {Text: v.When(running.Started)}},
+			})
+		}
 	}
 	return t
 }

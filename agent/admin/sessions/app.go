@@ -93,6 +93,11 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 			one.Trial = h.localTrial(ctx, c, e, q)
 		case q.Lines == 0:
 			one.Apps = appStates(st, q.App)
+			running := e.Versions(ctx)
+			for name, n := range one.Apps {
+				n.Running = running[name]
+				one.Apps[name] = n
+			}
 		// The engine would also accept a name with another capitalization, which is another app.
 		case len(appStates(st, q.App)) > 0:
 			if one.Log, err = e.Log(ctx, q.App, q.Lines); err != nil {
@@ -313,6 +318,7 @@ func (h *handlers) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Tria
 		t := e.Trial
 		out.Items = append(out.Items, api.Trial{
 			Node: e.Node, State: t.State, Version: t.Version, Detail: t.Detail, Output: t.Output, Warning: t.Warning, Written: t.Written,
+			OlderPages: t.OlderPages,
 		})
 	}
 	for _, n := range engines.Missing {

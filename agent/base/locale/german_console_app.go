@@ -22,6 +22,11 @@ func germanConsoleApp() map[string]string {
 		"starts on demand":           "startet bei Bedarf",
 		"does not respond":           "antwortet nicht",
 		"Zip file":                   "ZIP-Datei",
+		"Running versions":           "Laufende Versionen",
+		"current":                    "aktuell",
+		"outdated":                   "veraltet",
+
+		"No engine reports a running version.": "Keine Engine meldet eine laufende Version.",
 
 		"No app has been deployed yet. Deploy one with usher app deploy.": "Es wurde noch keine App bereitgestellt. " +
 			"Stellen Sie eine mit usher app deploy bereit.",

@@ -18,6 +18,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm"
@@ -33,10 +34,12 @@ func (s *Server) routes() http.Handler {
 	for pattern, call := range map[string]apiCall{
 		"GET " + prefix + "load":          s.getLoad,
 		"GET " + prefix + "documents":     func(*http.Request) any { return s.documents() },
+		"GET " + prefix + "versions":      s.getVersions,
 		"GET " + prefix + "log":           s.getLog,
 		"POST " + prefix + "changed":      func(*http.Request) any { s.requestScan(); return nil },
 		"POST " + prefix + "reload":       s.postReload,
 		"POST " + prefix + "unload":       s.appCall(s.postUnload),
+		"POST " + prefix + "stop":         s.postStop,
 		"POST " + prefix + "start":        s.appCall(s.postStart),
 		"POST " + prefix + "repair":       s.appCall(s.postRepair),
 		"POST " + prefix + "trial":        s.postTrial,
@@ -166,6 +169,17 @@ func (s *Server) getLoad(*http.Request) any {
 	slices.SortFunc(r.Documents, func(x, y engine.DocumentReport) int { return cmp.Compare(y.Bytes, x.Bytes) })
 	r.Documents = r.Documents[:min(len(r.Documents), engine.MaxReportDocuments)]
 	return r
+}
+
+func (s *Server) getVersions(*http.Request) any {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	byApp := map[string][]api.AppVersion{}
+	for name, a := range s.apps {
+		byApp[name] = a.running(time.Now())
+	}
+	return byApp
 }
 
 func (s *Server) documents() engine.DocumentList {

@@ -71,6 +71,9 @@ type app struct {
 	killed      time.Time  // when a process was last stopped before it had finished its work or its exit
 	killText    string     // which of these it was
 
+	stopBegan     time.Time // when the current planned stop was first requested
+	stopRequested time.Time // when it was last requested; see requestStop
+
 	size        int64       // the memory of its largest process, when it last had one that was ready
 	cores       float64     // how many cores its processes use, averaged like Server.load
 	blocks      []time.Time // when the last blocks ended
@@ -121,11 +124,20 @@ type process struct {
 	bytes    int64
 	seconds  float64 // CPU time at the last measurement
 
-	unanswered int       // requests to which it has not begun to respond, even if their clients have left; only in an app with data
+	unanswered int       // requests to which it has not begun to respond, in an app with data even if their clients have left
 	share      float64   // the CPU seconds between the last two measurements
 	computed   time.Time // when it last used the CPU noticeably
 	awaited    time.Time // when a request last waited because the process did not respond
-	stopped    time.Time // when it was told to stop; set once, before its signal
+	stopped    time.Time // when its five minutes for a stop began; set once, before its signal
+
+	started    time.Time
+	outdatedAt time.Time // when adjust first found it outdated
+	reports    bool      // its launcher reports work; see readReports
+	reported   time.Time // when that was last so
+
+	queued    bool                    // its program waits for another one to exit
+	dismissed time.Time               // when the stop began, if dismiss has ended it
+	signal    context.CancelCauseFunc // ends the wait for its rest; nil until its program starts
 
 	atRoot   bool     // its app had a host of its own when it started
 	warning  string   // about the check of its first session
@@ -164,6 +176,9 @@ type session struct {
 	used     time.Time
 	failure  error // the error that the session's next page load should show
 
+	hasPage bool // it has loaded a page, opened a WebSocket, or made a request from a page
+	gradio  gradioCalls
+
 	state     json.RawMessage // for session recovery; nil if there is none
 	saved     uint64          // the value of Server.saves at the last change of its state, which cursors are compared with
 	holder    *process        // the process that has been given the saved state; any other one needs a restore first
@@ -199,9 +214,25 @@ func (p *process) silent(now time.Time, d time.Duration) bool {
 
 func (p *process) computes(now time.Time) bool { return now.Sub(p.computed) < computingFor }
 
-// busy reports whether a process is working, even if it has no users.
-func (p *process) busy(now time.Time) bool {
-	return p.ready && (p.computes(now) || p.silent(now, blockedAfter) || p.unanswered > 0)
+func (p *process) isHung(now time.Time) bool { return p.silent(now, hungAfter) && !p.computes(now) }
+
+// works reports whether a process shows a sign of work at this moment, even if it has no users.
+func (p *process) works(now time.Time) bool {
+	hasJob := p.reports || p.unanswered > 0
+	isComputing := now.Sub(p.computed) < quietFor || p.silent(now, blockedAfter)
+	return p.ready && (hasJob || isComputing)
+}
+
+// busy is like works, but bridges longer pauses in a computation.
+func (p *process) busy(now time.Time) bool { return p.works(now) || p.ready && p.computes(now) }
+
+// overran reports whether a process has had all the time that work without users gets. Only a current one may compute without a limit.
+func (p *process) overran(now time.Time) bool {
+	limit := time.Duration(p.version.IdleTimeout) + overtime
+	if p.outdated {
+		return min(now.Sub(p.used), p.outdatedFor(now)) >= limit
+	}
+	return min(now.Sub(p.used), now.Sub(p.started)) >= limit && !p.computes(now)
 }
 
 func (a *app) session(id string, now time.Time) *session {
@@ -211,11 +242,11 @@ func (a *app) session(id string, now time.Time) *session {
 	return a.sessions[id]
 }
 
-// users counts the active sessions of each process.
+// users counts the users of each process.
 func (a *app) users(now time.Time) map[*process]int {
 	n := map[*process]int{}
 	for _, u := range a.sessions {
-		if u.active(now) {
+		if u.isUser(now) {
 			n[u.process]++
 		}
 	}
@@ -292,12 +323,16 @@ func (a *app) unused(now time.Time, room int64) (out []*process) {
 		idle := now.Sub(p.used) >= time.Duration(p.version.IdleTimeout)
 		others := func() []*process { return where(left, func(q *process) bool { return q != p }) }
 		blocksUser := p.silent(now, hungAfter) && now.Sub(p.awaited) < blockedAfter
-		overran := now.Sub(p.used) >= time.Duration(p.version.IdleTimeout)+overtime && (p.outdated || !p.computes(now))
 		switch {
 		case !p.ready || p.open > 0: // A process that is starting or serving a request keeps running.
 		case blocksUser:
 			out, left = append(out, p), others()
-		case p.busy(now) && !overran:
+		// An outdated process without users stops at its first rest, or a timer in it would keep it running.
+		case p.outdated && users[p] == 0 && !p.works(now):
+			if !a.hasPoller(p, now) {
+				out = append(out, p)
+			}
+		case p.busy(now) && !p.overran(now):
 		case p.outdated && (idle || users[p] == 0):
 			out = append(out, p)
 		case p.outdated:
@@ -309,14 +344,10 @@ func (a *app) unused(now time.Time, room int64) (out []*process) {
 	return out
 }
 
-// unload stops the processes that have no requests, even those that the app wants to keep.
+// unload dismisses the processes that have no requests, even those that the app wants to keep.
 func (a *app) unload(now time.Time) {
 	a.unloaded = true
-	for _, p := range slices.Clone(a.processes) {
-		if p.open == 0 {
-			a.end(p, errUnused, now)
-		}
-	}
+	a.dismiss(where(a.processes, func(p *process) bool { return p.open == 0 }), now)
 }
 
 // add makes v the newest version. The oldest one is always kept, because it may be the only one that starts.
@@ -388,6 +419,7 @@ func (a *app) end(p *process, why error, now time.Time) {
 	for _, u := range a.sessions {
 		if u.process == p {
 			u.process, u.failure = nil, failure
+			u.gradio = gradioCalls{}
 		}
 	}
 }

@@ -43,8 +43,8 @@ func TestNewTabGetsNewVersionWhileOldTabKeepsItsDownloadsAndUploads(t *testing.T
 func TestPageWithoutWebSocketGetsNewVersionWhenReloadedOrOpenedAgain(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1")
-		w.returning("ben", "/a/")
-		w.returning("ada", "/a/")
+		w.visit("ben")
+		w.visit("ada")
 		w.deploy("a/main", "v2")
 		w.wait(time.Minute)
 		w.has(w.page("ben", "/a/"), "v2")
@@ -226,6 +226,7 @@ func TestStaticAppServesOnlyItsPublicFilesWithoutAProgram(t *testing.T) {
 		w.has(w.get("ada", "/a/", "If-None-Match", h.Get("Etag")), "304")
 		w.has(w.api("GET", "sessions", ""), "200")
 
+		w.visit("ada")
 		w.deploy("a/index.html", "v2")
 		w.wait(time.Minute)
 		w.has(w.get("ada", "/a/"), "200 v1")

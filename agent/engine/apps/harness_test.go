@@ -355,6 +355,12 @@ func (w *testServer) returning(user, path string) string {
 	return w.get(user, path)
 }
 
+// visit loads the page of app a, and returns the response to a further request of that page.
+func (w *testServer) visit(user string) string {
+	w.page(user, "/a/")
+	return w.get(user, "/a/")
+}
+
 func (w *testServer) page(user, path string, headers ...string) string {
 	return w.get(user, path, append(headers, "Accept", "text/html")...)
 }

@@ -56,13 +56,14 @@ func standardKinds() map[string]kind {
 	const interrupt = stopSignal(syscall.SIGINT)
 	// The launcher is passed as an expression, because apps mistake Rscript's script for their own file.
 	shinyInR := words{"Rscript", "-e", "eval(parse('../launch_shiny.R'))", "{file}", "{port}"}
+	forUvicorn := launchGuard + launchWork + launchUvicorn
 	inPython := func(framework string, mains ...string) kind {
-		command := words{python, "-c", launchGuard + launchUvicorn + launchWork + launchPython, framework, "{file}", "{port}", "{prefix}"}
+		command := words{python, "-c", forUvicorn + launchPython, framework, "{file}", "{port}", "{prefix}"}
 		return kind{mains: mains, StopSignal: interrupt, Command: command}
 	}
 	return map[string]kind{
 		"shiny-r": {File: []string{"app.R", "server.R"}, StopSignal: interrupt, Command: shinyInR, shiny: true},
-		"shiny-python": {Imports: "shiny", StopSignal: interrupt, Command: words{python, "-c", launchGuard + launchUvicorn + launchShiny, "run",
+		"shiny-python": {Imports: "shiny", StopSignal: interrupt, Command: words{python, "-c", forUvicorn + launchShiny, "run",
 			"--host=127.0.0.1", "--port={port}", "--log-level=warning", "--no-dev-mode", "{file}"}, shiny: true},
 		"streamlit": {File: []string{"streamlit_app.py"}, Imports: "streamlit",
 			Command: words{python, "-c", launchGuard + launchWork + launchStreamlit, "run", "{file}",

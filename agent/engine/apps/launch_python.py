@@ -44,7 +44,7 @@ def report_work_in_gradio() -> None:
     original: Callable[..., Any] = Queue.start
 
     def start(queue: Any, *arguments: Any, **options: Any) -> Any:
-        report_work(lambda: any(queue.active_jobs))
+        report_work(lambda: any(queue.active_jobs) or len(queue) > 0)
         return original(queue, *arguments, **options)
 
     Queue.start = start
@@ -150,6 +150,10 @@ elif framework == "fastapi":
     api: Any = find(import_script(), starlette.applications.Starlette)
     api.debug = show_errors
     limit_shutdown()
+    report_work_after_responses()
+    if "gradio" in sys.modules:  # The app has mounted it.
+        with contextlib.suppress(ImportError, AttributeError):
+            report_work_in_gradio()
     uvicorn.run(api, host="127.0.0.1", port=int(port), root_path=prefix, log_level="warning")
 elif framework == "flask":
     import flask

@@ -38,6 +38,30 @@ local({
     shiny:::ShinySession$set("public", "wsClosed", closed, overwrite = TRUE)
   })
 
+  # A file exists while an ExtendedTask runs, so that a planned stop waits for it. Older versions have no such tasks.
+  marker <- file.path(Sys.getenv("TMPDIR"), "usher-working")
+  running <- 0
+  count <- function(change) {
+    running <<- running + change
+    if (running > 0) file.create(marker) else unlink(marker)
+  }
+  reported <- function(task) {
+    force(task)
+    function(...) {
+      result <- task(...)
+      count(1)
+      promises::finally(promises::promise_resolve(result), function() count(-1))
+    }
+  }
+  try(silent = TRUE, {
+    create <- shiny::ExtendedTask$public_methods$initialize
+    body(create) <- bquote({
+      .(body(create))
+      private$func <- .(reported)(private$func)
+    })
+    shiny::ExtendedTask$set("public", "initialize", create, overwrite = TRUE)
+  })
+
   if (nzchar(Sys.getenv("USHER_APP_CALLER_SECRET"))) options(shiny.sharedSecret = Sys.getenv("USHER_APP_CALLER_SECRET"))
   options(shiny.sanitize.errors = !nzchar(Sys.getenv("USHER_APP_SHOW_ERRORS")))
   address <- list(host = "127.0.0.1", port = as.integer(port), launch.browser = FALSE)

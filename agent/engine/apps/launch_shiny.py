@@ -53,6 +53,23 @@ def close_with_error(app_type: Any) -> None:
     app_type.__init__ = create
 
 
+def report_extended_tasks() -> None:
+    from shiny.reactive import ExtendedTask
+
+    original = ExtendedTask._execution_wrapper
+    running: "list[None]" = []
+
+    async def execute(task: Any, *arguments: Any, **options: Any) -> None:
+        running.append(None)
+        try:
+            await original(task, *arguments, **options)
+        finally:
+            running.pop()
+
+    ExtendedTask._execution_wrapper = execute
+    report_work(lambda: bool(running))
+
+
 # Apps read SHINY_PORT to tell a server from a laptop. Shiny then leaves bookmarks to the server.
 os.environ["SHINY_PORT"] = next(word for word in sys.argv if word.startswith("--port="))[len("--port=") :]
 sys.path[0] = os.getcwd()  # as with -m
@@ -63,6 +80,9 @@ with contextlib.suppress(ImportError):  # Older versions have no bookmarks.
     set_global_restore_dir_fn(restore_dir)
 importlib.import_module("shiny._app").SANITIZE_ERRORS = not os.environ.get("USHER_APP_SHOW_ERRORS")  # the default of each App
 close_with_error(importlib.import_module("shiny").App)
+with contextlib.suppress(ImportError, AttributeError):  # Another version may differ, and must still start.
+    report_extended_tasks()
+report_work_after_responses()
 limit_shutdown()
 require_engine()
 runpy.run_module("shiny", run_name="__main__", alter_sys=True)

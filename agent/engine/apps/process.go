@@ -107,6 +107,7 @@ func (s *Server) start(a *app, v *version) *process {
 	p := &process{app: a, version: v, number: s.serial, secret: rand.Text(), stop: stop, probeNow: make(chan struct{}, 1)}
 	p.dir = filepath.Join(s.o.StateDir, processesDir, strconv.Itoa(p.number))
 	p.atRoot = s.secrets.Hosts[a.name] != ""
+	p.started = time.Now()
 	s.room -= a.size
 	p.used = a.used // A new process inherits the app's idle time, so that deployments do not keep an unused app running.
 	a.processes, a.alive = append(a.processes, p), a.alive+1
@@ -180,6 +181,7 @@ func (s *Server) awaitLaunch(ctx context.Context, p *process) error {
 	if single && saving {
 		s.pollAll(ctx) // The sessions are about to lose their process.
 	}
+	s.readReports(p.app)
 	if !s.await(ctx, func() bool { return p.app.launch(p, time.Now()) }) {
 		return cmp.Or(context.Cause(ctx), errUnused)
 	}
@@ -207,14 +209,14 @@ func (s *Server) supervision(p *process, out *output) supervise.Options {
 	}
 }
 
-// reportKill says so if a process has used up its grace. That is a warning only for an app that may save its data at exit.
+// reportKill says so if a process has used up its grace.
 func (s *Server) reportKill(p *process, out *output) {
 	if p.killAt.IsZero() || time.Now().Before(p.killAt) {
 		return
 	}
 	out.note(killedText)
 	s.locked(func() {
-		if p.version.single && p.ready {
+		if p.ready {
 			p.app.killed, p.app.killText = time.Now(), killedText
 		}
 	})
@@ -419,6 +421,10 @@ func (s *Server) maintain() {
 				}
 			}
 		})
+		for _, a := range s.allApps() {
+			s.readReports(a)
+		}
+
 		free, total := s.o.system.memory()
 		usage, now := s.o.system.Measure(s.ctx, pids), time.Now()
 		s.update(func() {
@@ -447,6 +453,9 @@ func (a *app) account(usage map[int]meter.Usage, now time.Time) (seconds float64
 		if p.share >= computing {
 			p.active, p.computed = now, now
 		}
+		if waits := p.ended != nil && p.signal != nil; waits && usage[p.pid].Bytes > int64(p.version.Memory) {
+			p.signal(p.version.errMemory())
+		}
 	}
 	for _, p := range slices.Clone(a.processes) {
 		u := usage[p.pid]
@@ -458,12 +467,14 @@ func (a *app) account(usage map[int]meter.Usage, now time.Time) (seconds float64
 		}
 		p.bytes = u.Bytes
 		if p.large = p.large || p.bytes > int64(p.version.Memory)/5*4; p.bytes > int64(p.version.Memory) {
-			a.end(p, fmt.Errorf("%w %s", errMemory, p.version.memoryAdvice()), now)
+			a.end(p, p.version.errMemory(), now)
 		}
 	}
 	a.size = cmp.Or(largest, a.size)
 	return seconds
 }
+
+func (s settings) errMemory() error { return fmt.Errorf("%w %s", errMemory, s.memoryAdvice()) }
 
 // memoryAdvice completes a sentence about the memory limit with its size and the way to raise it.
 func (s settings) memoryAdvice() string {
@@ -481,7 +492,12 @@ func (s *Server) adjust(a *app, now time.Time) {
 	for _, p := range a.unused(now, s.room) {
 		a.end(p, errUnused, now)
 	}
+	a.limitOutdated(now)
+
 	for _, p := range a.processes {
+		if p.outdated {
+			p.outdatedAt = cmp.Or(p.outdatedAt, now)
+		}
 		if p.probeDue(now) {
 			p.requestProbe(now)
 		}

@@ -41,6 +41,7 @@ type visit struct {
 
 	title   string
 	saves   bool // the app has data
+	step    gradioStep
 	session *session
 	process *process
 	awaited *process   // the process that it waited for at the last attempt
@@ -78,12 +79,13 @@ func (v *visit) useOwnHost(host string) (redirect string) {
 	return ""
 }
 
-// hasPrefixedProcess reports whether a visit comes from a page that was opened before its app got a host of its own.
+// hasPrefixedProcess reports whether a visit comes from a page or a job that began before its app got a host of its own.
 func (s *Server) hasPrefixedProcess(v *visit) (has bool) {
 	s.locked(func() {
 		if a := s.apps[v.name]; a != nil {
 			u := a.sessions[v.Header.Get(headerSession)]
-			has = u != nil && u.process != nil && !u.process.atRoot
+			isPrefixed := u != nil && u.process != nil && !u.process.atRoot
+			has = isPrefixed && (u.hasPage || u.stays(time.Now()))
 		}
 	})
 	return has
@@ -133,8 +135,8 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 	wait := requestWait
 	if v.page {
 		wait = pageWait
-		s.saveBeforeLeaving(v)
 	}
+	s.prepareLeaving(v)
 	err := s.acquire(v, wait)
 	if v.page && errors.Is(err, errProbing) { // The user is about to get another process, so the waiting page would come too early.
 		err = s.acquire(v, wait)
@@ -162,7 +164,7 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 	var transport http.RoundTripper = repeater{s, v}
 	if v.saves && !v.socket() && len(v.earlier) == 0 { // A repeated request needs the visit, which ends with its client.
-		transport = finisher{s, v.process, s.transport}
+		transport = finisher{s, v.process}
 	}
 	// ReverseProxy is safe here, because the door has already rejected or removed the unsafe parts of a request that ReverseProxy would
 	// forward.
@@ -217,8 +219,10 @@ func (s *Server) admit(v *visit, now time.Time) error {
 		v.title = cmp.Or(next.Title, v.name)
 	}
 	u := a.session(v.Header.Get(headerSession), now)
-	if v.page && u.leaves(v.reload(), v.inside(), now) {
+	u.hasPage = u.hasPage || v.page || v.socket() || v.inside()
+	if v.leaves(u, now) {
 		u.process = nil
+		u.gradio = gradioCalls{}
 	}
 	// After a crash, the next page load shows the error, once. Other requests get a new process, so that open pages can reconnect.
 	failure, waited := u.failure, v.session != nil
@@ -235,12 +239,20 @@ func (s *Server) admit(v *visit, now time.Time) error {
 	if err := s.assign(a, u, now); err != nil {
 		return err
 	}
+
+	// While the only process of an app with data finishes its work, it also serves those who would get the next one.
+	outgoing := a.outgoing()
+	isHeld := outgoing != nil && !a.servesOn(now)
+	if outgoing != nil && !isHeld && !u.process.ready {
+		u.process = outgoing
+	}
+
 	p := u.process
 	if p != v.awaited {
 		v.awaited, v.since = p, now
 	}
 	switch p.used = now; {
-	case !p.ready || u.restoring:
+	case !p.ready || isHeld || u.restoring:
 		return errStarting
 	case p.silent(now, blockedAfter) && (u.open == 0 || !v.page):
 		// The process is busy. A navigation from an open page is exempt and is forwarded anyway, because it may be a download, and the
@@ -253,6 +265,10 @@ func (s *Server) admit(v *visit, now time.Time) error {
 	}
 	p.received.Store(true)
 	v.saves = p.version.single || a.hasFolder
+	v.step = gradioStepOf(p.version.Kind, v.Method, v.rest)
+	if v.step.opensCall() {
+		u.gradio = u.gradio.after(v.step)
+	}
 	v.process, u.served, u.socket = p, true, u.socket || v.socket()
 	if v.earlier = u.earlier(a, now); v.socket() {
 		u.sockets[p]++
@@ -260,6 +276,14 @@ func (s *Server) admit(v *visit, now time.Time) error {
 	u.open++
 	p.open++
 	return nil
+}
+
+// leaves reports whether a visit takes its session away from its process.
+func (v *visit) leaves(u *session, now time.Time) bool {
+	if !u.isOutdatedClient() {
+		return v.page && u.leaves(v.reload(), v.inside(), now)
+	}
+	return !u.stays(now) && !gradioStepOf(u.process.version.Kind, v.Method, v.rest).continuesCall()
 }
 
 // assign gives a session a process if it has none, or a better one if it has not been served yet. The caller holds the lock.
@@ -295,6 +319,9 @@ func (s *Server) release(v *visit) {
 		u.open--
 		p.open--
 		u.used, p.used, p.app.used = now, now, now
+		if v.step.continuesCall() && p == u.process {
+			u.gradio = u.gradio.after(v.step)
+		}
 		u.single = u.requests == 1 && !u.socket && u.state == nil
 		if v.socket() {
 			if u.sockets[p]--; u.sockets[p] == 0 {

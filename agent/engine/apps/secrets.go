@@ -96,10 +96,25 @@ func (s *Server) addSecrets(ctx context.Context, p *process, cmd *exec.Cmd, out 
 	}
 	for _, name := range names(own.Variables) {
 		cmd.Env = append(cmd.Env, name+"="+string(own.Variables[name]))
-		out.secrets = append(out.secrets, string(own.Variables[name]))
+		out.secrets = append(out.secrets, linesOf(string(own.Variables[name]))...)
 	}
 	cmd.Env = append(cmd.Env, secretNames(own))
 	return nil
+}
+
+// linesOf returns the parts of a secret to hide, because the log is filtered line by line. A line such as the "{" of a JSON file reveals
+// nothing, and hiding it would garble the log.
+func linesOf(secret string) (lines []string) {
+	if !strings.ContainsAny(secret, "\r\n") {
+		return []string{secret}
+	}
+
+	for line := range strings.FieldsFuncSeq(secret, func(r rune) bool { return r == '\r' || r == '\n' }) {
+		if strings.Trim(line, "{}[], \t") != "" {
+			lines = append(lines, strings.TrimSpace(line))
+		}
+	}
+	return lines
 }
 
 // hideSecrets replaces the secrets in a line. If the line was cut, it also replaces the beginning of a secret at its end.

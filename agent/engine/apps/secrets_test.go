@@ -105,3 +105,13 @@ func TestSecretTakesPrecedenceOverRenviron(t *testing.T) {
 		}
 	})
 }
+
+func TestEachLineOfASecretIsHiddenInTheLog(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.restartIsolated()
+		w.deploy("a/main", "one")
+		w.giveSecret("{\r\n  harmless\r\n}") // The fake app prints this word.
+		w.has(w.get("ada", "/a/echo"), "PASSWORD={\r\n  harmless\r\n}")
+		w.has(w.appLog(), "KeyError: (secret)", "!harmless")
+	})
+}

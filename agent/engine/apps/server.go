@@ -3,7 +3,7 @@
 //	DIR/sales ── copied when complete ──> version ── copied at each start ──> process <── session <── GET /sales/...
 //
 // Each app is a document. A session stays with its process. When a process of a new version is ready, the app's earlier processes
-// become outdated: they get no new sessions, and stop when their last user has left. See ADR 0070.
+// become outdated: they keep only their open pages, and stop when their last user has left. See ADR 0070 and 0121.
 package apps
 
 import (

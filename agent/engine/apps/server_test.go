@@ -139,7 +139,7 @@ func TestDeploymentLeavesOpenPagesOnOldVersion(t *testing.T) {
 		ada, dev := w.socket("ada", "a"), w.socket("dev", "a")
 		w.deploy("a/main", "v2")
 		w.wait(time.Minute)
-		w.has(w.returning("bob", "/a/"), "v2")
+		w.has(w.visit("bob"), "v2")
 		w.has(w.page("ada", "/a/", "Referer", "https://apps.example:8443/a/"), "v1") // This may be a download.
 		w.has(w.get("ada", "/a/file?name=main"), "v1")
 		w.has(w.page("dev", "/a/", "Cache-Control", "max-age=0"), "v2")

@@ -127,6 +127,8 @@ func TestAppWithItsOwnHostHasNoPrefixThereAndRedirectsPagesToIt(t *testing.T) {
 		w.o.Config.Kinds["fake"] = kind{File: []string{"main"}, Command: words{"fake", "{port}"}, Variables: map[string]string{"ROOT": "{prefix}/"}}
 		w.deploy("a/main", "one")
 		w.has(w.returning("ada", "/a/echo"), "ROOT=/a/", "X-Forwarded-Prefix:[/a]")
+		w.visit("ada")
+		w.returning("program", "/a/")
 		body, _ := json.Marshal(engine.Secrets{Tag: "1", Hosts: map[string]string{"a": "own.example"}})
 		w.has(w.api("PUT", "secrets", string(body)), "204")
 		own := []string{"X-Forwarded-Host", "Own.example:8443"}
@@ -136,6 +138,7 @@ func TestAppWithItsOwnHostHasNoPrefixThereAndRedirectsPagesToIt(t *testing.T) {
 		w.has(w.page("eve", "/a"), "307 //own.example:8443/")
 		w.has(w.get("ben", "/a/count"), "307 //own.example:8443/count")
 		w.has(w.get("ada", "/a/count"), "in process 1.") // Open pages finish.
+		w.has(w.get("program", "/a/count"), "307 //own.example:8443/count")
 	})
 }
 

@@ -63,16 +63,26 @@ func (s *Server) getSessions(r *http.Request) any {
 	return page
 }
 
-// saveBeforeLeaving fetches the latest state if loading a page may take the session to another process.
-func (s *Server) saveBeforeLeaving(v *visit) {
-	outdated := false
+// prepareLeaving fetches the launcher's report and the latest state if a visit may take its session away from an outdated process.
+func (s *Server) prepareLeaving(v *visit) {
+	var from *process
+	var saving bool
 	s.locked(func() {
-		if a := s.apps[v.name]; a != nil && s.saving {
-			u := a.sessions[v.Header.Get(headerSession)]
-			outdated = u != nil && u.process != nil && u.process.outdated
+		saving = s.saving
+		var u *session
+		if a := s.apps[v.name]; a != nil {
+			u = a.sessions[v.Header.Get(headerSession)]
+		}
+		if hasOutdated := u != nil && u.process != nil && u.process.outdated; hasOutdated && (v.page || !u.hasPage) {
+			from = u.process
 		}
 	})
-	if outdated {
+	if from == nil {
+		return
+	}
+
+	s.readReports(from.app)
+	if saving {
 		s.pollAll(v.Context())
 	}
 }

@@ -1,11 +1,14 @@
 package apps
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/cadence"
@@ -13,9 +16,9 @@ import (
 )
 
 // A stop signal aborts whatever R is doing, and makes Flask drop its requests. So a planned stop of an app with data first waits until the
-// process is at rest. It gets no new requests meanwhile. See ADR 0114.
+// process is at rest. It gets no new requests after app.end, but its pages stay connected. See ADR 0114 and 0121.
 //
-//	app.end -> at rest? (at most busyGrace - exitGrace) -> signal -> exitGrace, or the rest of busyGrace -> kill
+//	app.dismiss -> app.end -> at rest? (until busyGrace - exitGrace) -> signal -> exitGrace, or the rest of busyGrace -> kill
 
 const (
 	restFor   = 250 * time.Millisecond // how long a process must be at rest, because a click reaches its handler only after a moment
@@ -37,6 +40,8 @@ func isPlanned(cause error) bool {
 // call exited when the program has ended.
 func (s *Server) untilSignal(ctx context.Context, p *process, out *output) (_ context.Context, exited func()) {
 	signal, send := context.WithCancelCause(context.WithoutCancel(ctx))
+	s.locked(func() { p.signal = send })
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -45,7 +50,9 @@ func (s *Server) untilSignal(ctx context.Context, p *process, out *output) (_ co
 			return
 		case <-ctx.Done():
 		}
-		p.stopped = time.Now()
+
+		s.readReports(p.app)
+		s.locked(func() { p.stopped = cmp.Or(p.dismissed, time.Now()) })
 		if isPlanned(context.Cause(ctx)) && s.interrupts(signal, p, out) {
 			out.note(interruptedText)
 			s.locked(func() { p.app.killed, p.app.killText = time.Now(), interruptedText })
@@ -55,47 +62,107 @@ func (s *Server) untilSignal(ctx context.Context, p *process, out *output) (_ co
 	return signal, func() { send(nil); <-done }
 }
 
-// interrupts waits until a process with data is at rest, or ctx ends with its exit. It reports whether a signal now interrupts any work.
+// interrupts waits until a process with data or a job in the background is at rest, or ctx ends with its exit or an excess of memory. It
+// reports whether a signal now interrupts any work.
 func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
-	var waits, busy bool
+	var waits, works bool
+	began := time.Now()
 	s.locked(func() {
-		isHung := p.silent(p.stopped, hungAfter) && !p.computes(p.stopped)
-		waits, busy = p.ready && (p.version.single || p.app.hasFolder) && !isHung, p.busy(p.stopped)
+		hasData := p.version.single || p.app.hasFolder
+		hasJob := p.reports && p.open == 0 // The script of an open page may loop forever.
+		waits = p.ready && (hasData || hasJob) && !p.isHung(began)
+		works = p.works(began)
 	})
 	if !waits {
-		return busy
+		return works
 	}
-	limit, cancel := context.WithTimeout(ctx, busyGrace-exitGrace)
+
+	limit, cancel := context.WithDeadline(ctx, p.stopped.Add(busyGrace-exitGrace))
 	defer cancel()
 	defer time.AfterFunc(blockedAfter, func() { out.note("waiting for the process to finish its work") }).Stop()
 	for rested := false; limit.Err() == nil; _ = cadence.Sleep(limit, restFor) {
 		atRest := s.isAtRest(limit, p)
-		gotMessage := p.received.Swap(false) && time.Since(p.stopped) < chattyFor
+		gotMessage := p.received.Swap(false) && time.Since(began) < chattyFor
 		if rested && atRest && !gotMessage {
 			return false
 		}
 		rested = atRest
 	}
+
+	if errors.Is(context.Cause(ctx), errMemory) {
+		out.note("the wait has ended, because " + context.Cause(ctx).Error())
+		return true
+	}
 	return ctx.Err() == nil
+}
+
+// reportsWork reports whether the launcher of a process knows of work that no request shows.
+func (p *process) reportsWork() bool {
+	_, err := os.Lstat(filepath.Join(p.dir, "tmp", workingFile))
+	return err == nil
+}
+
+// readReports records which of an app's processes report work.
+func (s *Server) readReports(a *app) {
+	var all []*process
+	s.locked(func() { all = slices.Clone(a.launched) })
+
+	for _, p := range all {
+		reports := p.reportsWork()
+		s.locked(func() {
+			p.reports = reports
+			if reports {
+				p.reported = time.Now()
+			}
+		})
+	}
 }
 
 // isAtRest reports whether a process shows no sign of work. It waits for the response to a probe.
 func (s *Server) isAtRest(ctx context.Context, p *process) bool {
 	var works bool
 	s.locked(func() { works = p.unanswered > 0 || time.Since(p.computed) < quietFor })
-	if _, err := os.Lstat(filepath.Join(p.dir, "tmp", workingFile)); works || err == nil {
+	if works || p.reportsWork() {
 		return false
 	}
 	_, _, err := s.call(ctx, p, http.MethodGet, engine.DefaultPrefix+"health", nil, nil)
 	return err == nil
 }
 
-// finisher counts the requests to which a process has not begun to respond. It lets a request go on after its client has left, because the
-// app does too, and only the response shows when it has finished. A drain disconnects all clients before it stops the app.
+// postStop advances a stop for which the agent would otherwise have to disconnect the app's pages first. See engine.StopRequest.
+func (s *Server) postStop(r *http.Request) any {
+	var req engine.StopRequest
+	if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
+		return problem(http.StatusBadRequest, engine.CodeBadRequest, err.Error())
+	}
+
+	var a *app
+	var saving bool
+	s.locked(func() { a, saving = s.document(req.Document), s.saving })
+	if a == nil {
+		return unknownApp()
+	}
+	if saving && req.Held { // The sessions are about to lose their process.
+		s.pollAll(r.Context())
+	}
+	s.readReports(a)
+
+	var out engine.Stop
+	s.update(func() { out.State = a.advanceStop(req.Held, time.Now()) })
+	return out
+}
+
+// send passes a request to a process, and counts it until the response begins.
+func (s *Server) send(p *process, req *http.Request) (*http.Response, error) {
+	s.locked(func() { p.unanswered++ })
+	defer s.locked(func() { p.unanswered-- })
+	return s.transport.RoundTrip(req)
+}
+
+// finisher lets a request go on after its client has left, because the app does too, and only the response shows when it has finished.
 type finisher struct {
-	s    *Server
-	p    *process
-	next http.RoundTripper
+	s *Server
+	p *process
 }
 
 func (f finisher) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -106,10 +173,8 @@ func (f finisher) RoundTrip(req *http.Request) (*http.Response, error) {
 	client := req.Context()
 	ctx, cancel := context.WithCancel(context.WithoutCancel(client))
 	done := make(chan result)
-	f.s.locked(func() { f.p.unanswered++ })
 	go func() { // This ends with the process's connection at the latest.
-		resp, err := f.next.RoundTrip(req.WithContext(ctx)) //nolint:bodyclose // The caller closes it, or cancel does.
-		f.s.locked(func() { f.p.unanswered-- })
+		resp, err := f.s.send(f.p, req.WithContext(ctx)) //nolint:bodyclose // The caller closes it, or cancel does.
 		context.AfterFunc(client, cancel)
 		select {
 		case done <- result{resp, err}:

@@ -35,7 +35,7 @@ type repeater struct {
 
 func (r repeater) RoundTrip(req *http.Request) (*http.Response, error) {
 	if len(r.earlier) == 0 || r.socket() || req.ContentLength < 0 || req.ContentLength > maxRepeated {
-		return r.transport.RoundTrip(req)
+		return r.Server.send(r.process, req)
 	}
 	if req.Body != nil {
 		if err := r.storeBody(req); err != nil {
@@ -48,7 +48,7 @@ func (r repeater) RoundTrip(req *http.Request) (*http.Response, error) {
 		if out.URL.Host = p.addr; r.body != nil {
 			out.Body = io.NopCloser(io.NewSectionReader(r.body, 0, req.ContentLength))
 		}
-		return r.transport.RoundTrip(out)
+		return r.Server.send(p, out)
 	}
 	unknown := func(resp *http.Response) bool {
 		return resp.StatusCode == http.StatusNotFound ||

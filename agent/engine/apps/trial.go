@@ -66,7 +66,11 @@ func (s *Server) postTrial(r *http.Request) any {
 		return result
 	}
 	if i := slices.IndexFunc(a.trials, func(t *trial) bool { return t.id == req.ID }); i >= 0 {
-		return a.trials[i].withOutput()
+		result := a.trials[i].withOutput()
+		if result.State == api.TrialReady {
+			result.OlderPages = a.outdatedPages(time.Now())
+		}
+		return result
 	}
 	if req.SecretsTag != s.secrets.Tag {
 		return engine.Trial{State: api.TrialWaiting, Detail: "the engine has not received the current secrets"}

@@ -14,7 +14,7 @@ import (
 // An app is a document that usher's own engine runs as processes. The engine starts its first process only for a call that has passed
 // Enter, and holds the app's lock until the last one has exited. A drain, a stop of the agent and a pause all take the same steps:
 //
-//	can the files be published? -> stop the app -> the lock is free -> publish -> release the home, or pause it
+//	can the files be published? -> stop the app -> end its sessions -> the lock is free -> publish -> release the home, or pause it
 //
 // If a step fails, the app serves again, and the hold has an obstacle. See ADR 0096.
 
@@ -53,6 +53,8 @@ func (h *Homes) tendApp(ctx context.Context, a app, displace func(document)) {
 	if is.Denied {
 		a.engine.Repair(ctx, a.listed)
 	}
+	h.advanceFinish(ctx, a, is.Obstacle)
+
 	switch elsewhere := h.isElsewhere(row); {
 	case is.Awaited: // The process has outdated data. What it saves at its exit is set aside.
 		h.mu.Lock()
@@ -180,6 +182,7 @@ func (h *Homes) Pause(library uint64, name string) (done bool, _ error) {
 	o := h.holdOf(d)
 	if !time.Now().Before(o.paused) {
 		o.move = move{}
+		o.finish = finish{}
 	}
 	if why := cmp.Or(is.Obstacle, o.obstacle); why != "" {
 		o.paused = time.Time{}

@@ -63,6 +63,7 @@ type hold struct {
 	requests int       // number of requests in progress
 	used     time.Time // when the document last had a request or a session
 	moving   time.Time // when a handover was first seen
+	finish   finish
 	move
 }
 
@@ -165,7 +166,8 @@ func (h *Homes) Enter(ctx context.Context, name string, open bool) (leave func()
 		return nil, nil //nolint:nilnil // the document needs no home
 	}
 	h.mu.Lock()
-	row, halts, stuck := v.Home(d.library, d.name), h.halts(d), h.obstacleOf(d) != ""
+	row, halts, stuck := v.Home(d.library, d.name), h.holdsRequests(d), h.obstacleOf(d) != ""
+	open = open || h.servesOn(d)
 	vacant := row == nil || row.Lost
 	if h.givesWay(d) && !stuck {
 		halts = true
@@ -188,7 +190,7 @@ func (h *Homes) Enter(ctx context.Context, name string, open bool) (leave func()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	o := h.holdOf(d)
-	if row = h.node.View().Home(d.library, d.name); o.changing || !o.serves(row) || row.IsPaused() || h.halts(d) {
+	if row = h.node.View().Home(d.library, d.name); o.changing || !o.serves(row) || row.IsPaused() || h.holdsRequests(d) {
 		return nil, placement.ErrNotHome
 	}
 	o.requests++
@@ -206,7 +208,7 @@ func admits(row *fsm.Home, self *fsm.Node, open bool, now time.Time) error {
 	if self == nil {
 		return placement.ErrNoHomeHere
 	}
-	overdue := self.State == peer.StateDraining && self.StateUntil != 0 && !now.Before(self.StateUntil.Time())
+	overdue := isOverdue(self, now)
 	switch {
 	// The home is free. A node that is not active claims it only for a session that is already here.
 	case row == nil || row.Lost && row.Node != self.ID:

@@ -41,6 +41,8 @@ type Engine interface {
 	Apps() (all, kept []string, ok bool)
 	// DeadFor returns how long the engine has been refusing connections, or zero.
 	DeadFor() time.Duration
+	// Stop stops an app once it is at rest and its new requests are held. It reports whether they should rather be admitted for now.
+	Stop(ctx context.Context, app string, held bool) (serves, done bool)
 	// Start lets an app start the processes that it should have without users.
 	Start(ctx context.Context, app string)
 	// Repair gives the agent access to all files in an app's data folder.
@@ -205,7 +207,7 @@ func (h *Homes) renew(ctx context.Context, d document, running bool) bool {
 }
 
 // review releases a home if its document has not been used since the given time and its files are closed and published. For an app
-// that must stop, it first ends the sessions.
+// that must stop, it first waits for the engine, and then ends the sessions.
 func (h *Homes) review(ctx context.Context, d document, since time.Time, stop []Engine, displace func(document)) {
 	v, activity := h.node.View(), h.files.Observe(d.library, d.name)
 	row := v.Home(d.library, d.name)
@@ -223,7 +225,12 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, stop []
 	case isApp && halts:
 		stop = []Engine{a.engine}
 	}
+	finishes := o.obstacle == "" && h.isFinishing(d)
 	h.mu.Unlock()
+	if finishes {
+		return
+	}
+
 	if halts {
 		displace(d)
 	}

@@ -38,7 +38,7 @@ func Command(p *command.Program) *cli.Command {
 				Action: p.Action(command.Exactly(1), deploy),
 			},
 			{Name: "list", Usage: "list the apps, and how each node isolates them", Action: p.Action(command.Exactly(0), list)},
-			{Name: "show", Usage: "show an app's address and its deployments", ArgsUsage: "APP", Action: p.Action(command.Exactly(1), show)},
+			{Name: "show", Usage: "show an app's address, its running versions and its deployments", ArgsUsage: "APP", Action: p.Action(command.Exactly(1), show)},
 			{
 				Name: "log", Usage: "show the latest output of an app on all nodes", ArgsUsage: "APP",
 				Flags: []cli.Flag{
@@ -83,7 +83,7 @@ func list(c *command.Call) error {
 		return err
 	}
 	return c.PrintState(l, l.Meta, func(o *output.Printer) {
-		var rows, engines [][]string
+		var rows, running, engines [][]string
 		var failures []string
 		for _, a := range l.Items {
 			var versions []string
@@ -97,6 +97,13 @@ func list(c *command.Call) error {
 					failures = append(failures, fmt.Sprintf("%s on %s: %s", a.Name, output.NodeName(n.Node), n.Error))
 				}
 			}
+			// Its own row says enough about an app whose processes are current.
+			if slices.ContainsFunc(a.Nodes, hasOutdated) {
+				for _, row := range runningRows(c, a) {
+					running = append(running, append([]string{a.Name}, row...))
+				}
+			}
+
 			d := a.Deployments[0]
 			rows = append(rows, []string{
 				a.Name, strings.Join(versions, " "), fmt.Sprint(processes), fmt.Sprint(users), fmt.Sprint(cpu, "%"),
@@ -108,6 +115,10 @@ func list(c *command.Call) error {
 		}
 		o.Table([]string{"APP", "VERSION", "PROCESSES", "USERS", "CPU", "DEPLOYED", "BY", "ADDRESS", "ACCESS"}, rows)
 		o.Line("")
+		if len(running) > 0 {
+			o.Section(append([]string{"APP"}, runningHead()...), running)
+			o.Line("")
+		}
 		o.Section([]string{"NODE", "ISOLATION"}, engines)
 		if len(l.Without) > 0 {
 			o.Line("%s", withoutEngine(l))
@@ -115,6 +126,10 @@ func list(c *command.Call) error {
 		o.Warnings(failures)
 		o.Missing(l.Missing)
 	})
+}
+
+func hasOutdated(n api.AppNode) bool {
+	return slices.ContainsFunc(n.Running, func(v api.AppVersion) bool { return v.Outdated })
 }
 
 func withoutEngine(l api.Apps) string {

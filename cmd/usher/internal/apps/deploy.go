@@ -224,6 +224,7 @@ func start(c *command.Call, name string, revision uint64, remedy string) error {
 	}
 	if out.Started {
 		printAudience(c, a)
+		printOlderPages(c, out)
 		return nil
 	}
 	next := remedy + "; usher app log " + output.ShellQuote(name) + " shows more"
@@ -244,6 +245,20 @@ func printAudience(c *command.Call, a api.App) {
 			" --to group:NAME"
 	}
 	fmt.Fprintln(c.Stderr, output.Printable(text))
+}
+
+// printOlderPages says how many pages have not got the new version, if there are any.
+func printOlderPages(c *command.Call, r result) {
+	pages := 0
+	for _, t := range r.Nodes {
+		pages += t.OlderPages
+	}
+	if pages == 0 || c.CLI.String("output") == command.FormatJSON {
+		return
+	}
+
+	fmt.Fprintf(c.Stderr, "older versions keep running for %s, until reloaded or closed; usher app show %s lists them\n",
+		output.Plural(pages, "open page"), output.ShellQuote(r.App))
 }
 
 // awaitTrials polls until each node has a result, or has been waiting for too long.

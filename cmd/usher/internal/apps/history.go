@@ -19,6 +19,26 @@ func author(d api.Deployment) string {
 	return d.By
 }
 
+func runningHead() []string {
+	return []string{"VERSION", "NODE", "STATE", "PROCESSES", "USERS", "STARTED"}
+}
+
+// runningRows describes the versions of an app that run on each node.
+func runningRows(c *command.Call, a api.App) (rows [][]string) {
+	for _, n := range a.Nodes {
+		for _, v := range n.Running {
+			state := "current"
+			if v.Outdated {
+				state = "outdated"
+			}
+			rows = append(rows, []string{
+				v.Version, output.NodeName(n.Node), state, strconv.Itoa(v.Processes), strconv.Itoa(v.Users), c.RelativeTime(v.Started),
+			})
+		}
+	}
+	return rows
+}
+
 func show(c *command.Call) error {
 	a, err := command.InvokeWith(c, c.API.App, c.Arg(0))
 	if err != nil {
@@ -38,6 +58,10 @@ func show(c *command.Call) error {
 		}
 		o.Facts("app", a.Name, "address", a.URL, "access", output.Audience(a.OpenTo))
 		o.Line("")
+		if running := runningRows(c, a); len(running) > 0 {
+			o.Section(runningHead(), running)
+			o.Line("")
+		}
 		o.Table([]string{"NUMBER", "DEPLOYED", "BY", "RESULT", "DATA AS OF"}, rows)
 		o.Missing(a.Missing)
 	})

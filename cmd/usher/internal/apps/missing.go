@@ -13,7 +13,8 @@ var (
 	// R quotes the name as the locale does. The other forms come from library for a package's dependency, and from rlang.
 	missingInR = regexp.MustCompile(
 		`there is no package called \W+([\w.]+)|package \W+([\w.]+)\W+required by .* could not be found|The package "([\w.]+)".* is required`)
-	missingInPython = regexp.MustCompile(`No module named '?([\w.]+)`)
+	// The other forms come from pandas, for a package such as openpyxl.
+	missingInPython = regexp.MustCompile("(?:No module named '?|Missing optional dependency '|`Import )([\\w.]+)")
 	missingProgram  = regexp.MustCompile(`exec: "([^"]+)": (executable file not found|stat .*no such file)`)
 )
 

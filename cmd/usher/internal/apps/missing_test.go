@@ -21,6 +21,8 @@ func TestMissingPackageOrInterpreterIsNamed(t *testing.T) {
 		{"", "[1] Error in f() : could not find function\n[1] In addition: Warning\n[1] there is no package called ‘x’", "R package x is"},
 		{"", "[1] Error in library(x) : there is no package called ‘x’\n[1] Error: the database is down", ""},
 		{"", "Error in loadNamespace(x) : there is no package called ‘renv’", "lacks the package renv"},
+		{"", "[1] ImportError: Missing optional dependency 'openpyxl'.  Use pip or conda", "Python module openpyxl is"},
+		{"", "[1] ImportError: `Import openpyxl` failed.  Use pip or conda", "Python module openpyxl is"},
 		{"exit status 1", "[1] SyntaxError: invalid syntax", ""},
 	} {
 		got := whatIsMissing(api.Trial{Detail: tt.detail, Output: strings.Split(tt.output, "\n")})

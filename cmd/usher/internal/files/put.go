@@ -196,6 +196,7 @@ func planDir(c *command.Call, source string, existing selection, l api.Library, 
 	}
 	if isApp {
 		w.excluder.IsLocal = apps.IsPersonal
+		w.followsLinks = true
 	}
 	for _, f := range existing.files {
 		w.keepsGenerated = w.keepsGenerated || glob.Generated(f.Path)
@@ -208,7 +209,12 @@ func planDir(c *command.Call, source string, existing selection, l api.Library, 
 		return none, nil, command.Failed("rename or move these files, then try again; nothing was changed",
 			"%s cannot be used in a library:\n  %s", output.Plural(len(w.bad), "name"), strings.Join(w.bad, "\n  "))
 	}
-	if len(w.links) > 0 {
+	if isApp {
+		for _, name := range w.links {
+			fmt.Fprintf(c.Stderr, "warning: skipped %s, because it is neither a file nor a link to another part of %s\n",
+				output.Printable(name), output.Printable(source))
+		}
+	} else if len(w.links) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because a library holds only regular files: %s%s\n", output.Printable(w.links[0]),
 			andMore(len(w.links)-1))
 	}
@@ -286,6 +292,7 @@ type walker struct {
 	excluder       *glob.Excluder
 	spelled        spellings // of the destination's files and folders
 	keepsGenerated bool      // the destination already has generated files, so the upload includes them
+	followsLinks   bool      // a link that stays inside source counts as a copy of its target
 
 	files         []localFile
 	dirs          []string          // relative to source
@@ -326,6 +333,8 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 			return fs.SkipDir
 		}
 		return nil
+	case w.followsLinks && d.Type()&fs.ModeSymlink != 0 && isInnerLink(w.source, rel):
+		return fs.WalkDir(os.DirFS(w.source), rel, w.visit) // WalkDir follows a link at its root.
 	case d.IsDir():
 		w.dirs = append(w.dirs, norm.NFC.String(rel))
 		w.left[fsm.FoldPath(folder.DirEntryOf(own))] = true
@@ -362,6 +371,28 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 	w.seen[folded] = name
 	w.files = append(w.files, localFile{name: name, path: to, own: own, info: info})
 	return nil
+}
+
+// isInnerLink reports whether the link rel in the directory source leads to something in that directory, and not in a circle.
+func isInnerLink(source, rel string) bool {
+	resolve := func(rel string) string {
+		whole, _ := filepath.Abs(filepath.Join(source, filepath.FromSlash(rel)))
+		resolved, _ := filepath.EvalSymlinks(whole) // It is empty for a broken link.
+		return resolved
+	}
+	contains := func(dir, name string) bool {
+		below, err := filepath.Rel(dir, name)
+		return err == nil && filepath.IsLocal(below)
+	}
+
+	target := resolve(rel)
+	for dir := rel; dir != "."; {
+		dir = path.Dir(dir)
+		if contains(target, resolve(dir)) {
+			return false
+		}
+	}
+	return contains(resolve("."), target)
 }
 
 // ignoredText counts the ignored files by pattern, so that the user can tell whether any of them matter.

@@ -1,0 +1,92 @@
+package apps
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+// This file decides how long an app with data goes on serving when it has to stop, for its replacement or for the agent. Nothing in it
+// does I/O or reads the clock. stop.go has the steps that follow app.end. See ADR 0121.
+
+const (
+	serveFor   = busyGrace - time.Minute // after this time, new requests wait in any case, because a busy app rests only without them
+	stopLapses = 30 * time.Second        // a stop that is not requested again for this long has been given up
+)
+
+// requestStop begins a planned stop of the app, or confirms that it is still wanted.
+func (a *app) requestStop(now time.Time) {
+	if now.Sub(a.stopRequested) > stopLapses {
+		a.stopBegan = now
+	}
+	a.stopRequested = now
+}
+
+// mayPutOff reports whether a requested stop can still wait for a process that gets requests.
+func (a *app) mayPutOff(p *process, now time.Time) bool {
+	return p.ready && !p.isHung(now) && now.Sub(a.stopBegan) < serveFor
+}
+
+// servesOn reports whether an app gets new requests although its stop has been requested. Holding them would not shorten work in the
+// background, and would keep a call of Gradio from finishing.
+func (a *app) servesOn(now time.Time) bool {
+	for _, u := range a.sessions {
+		midCall := u.process != nil && u.gradio.isUnfinished() && now.Sub(u.used) < pollGrace
+		if midCall && a.mayPutOff(u.process, now) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(a.processes, func(p *process) bool { return p.reports && a.mayPutOff(p, now) })
+}
+
+// dismiss ends some processes for a planned stop, unless it is too early for that. The caller repeats it until they have ended.
+func (a *app) dismiss(all []*process, now time.Time) {
+	if len(all) == 0 {
+		return
+	}
+	a.requestStop(now)
+
+	// An ended process cannot serve again, and a request in progress may yet begin work in the background.
+	waits := a.servesOn(now) || slices.ContainsFunc(all, func(p *process) bool { return p.unanswered > 0 && a.mayPutOff(p, now) })
+	for _, p := range all {
+		if !waits || !p.ready {
+			p.dismissed = a.stopBegan
+			a.end(p, errUnused, now)
+		}
+	}
+
+	if !waits { // The next stop gets its own five minutes.
+		a.stopRequested = time.Time{}
+	}
+}
+
+// advanceStop takes the next step of a stop that the agent wants, and returns its state. held says that the agent holds new requests.
+func (a *app) advanceStop(held bool, now time.Time) string {
+	isReady := func(p *process) bool { return p.ready }
+	if ready := where(a.processes, isReady); len(ready) > 0 {
+		a.requestStop(now)
+		if a.servesOn(now) {
+			return engine.StopServing
+		}
+
+		if held { // Otherwise the next request would start the app again.
+			a.unloaded = true
+			a.dismiss(ready, now)
+		}
+	}
+
+	if slices.ContainsFunc(a.launched, isReady) {
+		return engine.StopWaiting
+	}
+	return engine.StopDone
+}
+
+// outgoing returns a ready process that a waiting one replaces and cannot run beside, or nil.
+func (a *app) outgoing() *process {
+	i := slices.IndexFunc(a.processes, func(p *process) bool { return p.ready })
+	if i < 0 || !slices.ContainsFunc(a.processes, func(p *process) bool { return p.queued }) {
+		return nil
+	}
+	return a.processes[i]
+}

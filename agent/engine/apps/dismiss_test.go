@@ -1,0 +1,124 @@
+package apps
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	meter "github.com/ushercluster/usher/agent/engine/process"
+)
+
+func replacements() map[string]func(w *testServer) {
+	return map[string]func(w *testServer){
+		"changed code": func(w *testServer) { w.deploy("a/main", "two") },
+		"same files":   func(w *testServer) { w.beginTrial("1") },
+		"reload":       func(w *testServer) { go w.api("POST", "reload", `{"document": "a", "timeout_seconds": 999}`) },
+		"secret":       func(w *testServer) { w.giveSecret("new"); w.get("visitor", "/a/") },
+	}
+}
+
+func TestAppWithDataServesUntilItsJobHasFinished(t *testing.T) {
+	for cause, replace := range replacements() {
+		t.Run(cause, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				w.restartIsolated()
+				w.startSingle("one")
+				c := w.socket("ada", "a")
+				w.reportWork(1, 2*time.Minute)
+				replace(w)
+
+				w.wait(100 * time.Second)
+				w.has(w.page("ben", "/a/"), "one in process 1.")
+				w.echo(c)
+
+				w.wait(30 * time.Second)
+				w.has(w.page("ben", "/a/"), "in process 2.")
+				w.has(w.appLog(), "!still working")
+				w.equal("starts beside another process", w.overlaps.Load(), 0)
+			})
+		})
+	}
+}
+
+func TestEndlessJobHoldsRequestsOnlyInTheLastMinute(t *testing.T) {
+	for cause, replace := range replacements() {
+		t.Run(cause, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				w.restartIsolated()
+				w.startSingle("one")
+				c := w.socket("ada", "a")
+				w.reportWork(1, time.Hour)
+				replace(w)
+
+				w.wait(serveFor - 5*time.Second)
+				w.has(w.page("ben", "/a/"), "one in process 1.")
+				w.wait(10 * time.Second)
+				w.has(w.page("ben", "/a/"), "503")
+				w.echo(c)
+
+				w.wait(busyGrace - exitGrace - serveFor + fakeStart)
+				w.has(w.page("ben", "/a/"), "in process 2.")
+				w.has(w.api("GET", "documents", ""), "still working")
+			})
+		})
+	}
+}
+
+func TestRequestInProgressHoldsOthersUntilItBecomesAJob(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.startSingle("one")
+		go w.get("ada", "/a/save?for=20s")
+		w.deploy("a/main", "two")
+		w.wait(5 * time.Second)
+		w.has(w.page("ben", "/a/"), "503")
+
+		w.reportWork(1, time.Minute)
+		w.wait(30 * time.Second)
+		w.has(w.page("ben", "/a/"), "one in process 1.")
+	})
+}
+
+func TestAppWithDataDeliversTheResultOfAGradioCall(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.startSingle("one")
+		w.post("program", "/a/gradio_api/call/save")
+		w.replace("two")
+
+		w.has(w.get("program", "/a/gradio_api/call/save/1"), "one in process 1.")
+		w.has(w.post("program", "/a/gradio_api/call/save"), "two in process 2.")
+	})
+}
+
+func TestMemoryLimitEndsTheWaitForRest(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.startSingle("like R")
+		w.compute(time.Hour)
+		w.replace("two")
+		w.usage.Store(1, meter.Usage{Bytes: 3 << 30})
+
+		w.wait(2*time.Second + fakeStart)
+		w.has(w.page("ben", "/a/"), "two in process 2.")
+		w.has(w.appLog(), "the wait has ended, because it exceeded its memory limit", "still working")
+	})
+}
+
+func TestAgentsStopWaitsForAJobAndForHeldRequests(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		stop := func(held bool) string { return w.api("POST", "stop", fmt.Sprintf(`{"document": "a", "held": %t}`, held)) }
+		w.startSingle("one")
+		c := w.socket("ada", "a")
+		w.reportWork(1, 10*time.Second)
+		w.has(stop(true), "serving")
+		w.has(w.get("ben", "/a/"), "process 1.")
+
+		w.wait(11 * time.Second)
+		w.has(stop(false), "waiting")
+		w.wait(5 * time.Second)
+		w.echo(c)
+
+		w.has(stop(true), "waiting")
+		w.wait(time.Second)
+		w.has(stop(true), "done")
+		w.equal("running processes", w.alive.Load(), 0)
+	})
+}

@@ -1,0 +1,125 @@
+package apps
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// This file decides who stays on an outdated process, and how many such processes an app may have. Nothing in it does I/O or reads the
+// clock. See ADR 0121.
+
+const (
+	pollGrace   = 30 * time.Second // how long after its job a client may still ask for the result
+	clientLimit = 5 * time.Minute  // how long a client without a page may stay on an outdated process
+	maxOutdated = 16               // outdated processes of an app, unless two generations of max_processes are more
+)
+
+// outdatedFor returns how long a process has been outdated, or zero.
+func (p *process) outdatedFor(now time.Time) time.Duration {
+	if p.outdatedAt.IsZero() {
+		return 0
+	}
+	return now.Sub(p.outdatedAt)
+}
+
+// mayBePolled reports whether a client may still ask an outdated process about a job in the background.
+func (p *process) mayBePolled(now time.Time) bool {
+	return now.Sub(p.reported) < pollGrace && p.outdatedFor(now) < clientLimit
+}
+
+// isOutdatedClient reports whether a session has an outdated process, and no page that depends on it.
+func (u *session) isOutdatedClient() bool {
+	return u.process != nil && u.process.outdated && !u.hasPage
+}
+
+// stays reports whether an outdated client keeps its process at its next call.
+func (u *session) stays(now time.Time) bool {
+	midCall := u.gradio.isUnfinished() && u.process.outdatedFor(now) < clientLimit
+	return midCall || u.process.mayBePolled(now)
+}
+
+// isUser reports whether a session counts as a user of its process. A client that will leave at its next call does not.
+func (u *session) isUser(now time.Time) bool {
+	if !u.isOutdatedClient() {
+		return u.active(now)
+	}
+
+	isCalling := u.open > 0 || now.Sub(u.used) < quietFor // It may download a result next.
+	return u.active(now) && (isCalling || u.stays(now))
+}
+
+// hasPoller reports whether a client would come back to an outdated process, even one that has made only a single call so far.
+func (a *app) hasPoller(p *process, now time.Time) bool {
+	for _, u := range a.sessions {
+		if u.process == p && u.isOutdatedClient() && u.stays(now) {
+			return true
+		}
+	}
+	return false
+}
+
+// pages counts the open pages of a process. A page without a WebSocket counts for as long as its user does.
+func (a *app) pages(p *process, now time.Time) (n int) {
+	for _, u := range a.sessions {
+		n += u.sockets[p]
+		if isPlainPage := u.hasPage && !u.socket; isPlainPage && u.process == p && u.active(now) {
+			n++
+		}
+	}
+	return n
+}
+
+// outdatedPages counts the open pages of all outdated processes.
+func (a *app) outdatedPages(now time.Time) (n int) {
+	for _, p := range a.processes {
+		if p.outdated {
+			n += a.pages(p, now)
+		}
+	}
+	return n
+}
+
+// limitOutdated ends the oldest outdated processes if the app has too many, even those that have pages.
+func (a *app) limitOutdated(now time.Time) {
+	limit := maxOutdated
+	for _, p := range a.processes {
+		limit = max(limit, 2*p.version.MaxProcesses)
+	}
+
+	all := where(a.processes, func(p *process) bool { return p.outdated })
+	for _, p := range all[:max(len(all)-limit, 0)] {
+		const text = "%w, because it is the oldest of more than %d outdated processes; open pages that end with it: %d"
+		a.end(p, fmt.Errorf(text, errUnused, limit, a.pages(p, now)), now)
+	}
+}
+
+// running describes the versions that have a process, newest first. A process that is stopping counts as outdated.
+func (a *app) running(now time.Time) (all []api.AppVersion) {
+	stopping := where(a.launched, func(p *process) bool { return p.ended != nil })
+	users := a.users(now)
+	for _, u := range a.sessions {
+		for p := range u.sockets {
+			if p != u.process { // The user has opened another version in a further tab.
+				users[p]++
+			}
+		}
+	}
+
+	for _, p := range where(slices.Concat(a.processes, stopping), func(p *process) bool { return p.ready }) {
+		outdated := p.outdated || p.ended != nil
+		i := slices.IndexFunc(all, func(v api.AppVersion) bool { return v.Version == p.version.id && v.Outdated == outdated })
+		if i < 0 {
+			i = len(all)
+			all = append(all, api.AppVersion{Version: p.version.id, Outdated: outdated, Started: p.started.UTC()})
+		}
+
+		all[i].Processes++
+		all[i].Users += users[p]
+	}
+
+	slices.SortStableFunc(all, func(x, y api.AppVersion) int { return y.Started.Compare(x.Started) })
+	return all
+}

@@ -1,0 +1,218 @@
+package apps
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
+	meter "github.com/ushercluster/usher/agent/engine/process"
+)
+
+// reportWork does what the launcher of a process does during a job that takes d.
+func (w *testServer) reportWork(process int, d time.Duration) {
+	marker := filepath.Join(w.o.StateDir, processesDir, strconv.Itoa(process), "tmp", workingFile)
+	testkit.OK(w, os.WriteFile(marker, nil, 0o600))
+	timer := time.AfterFunc(d, func() { os.Remove(marker) })
+	w.Cleanup(func() { timer.Stop() })
+}
+
+// replace deploys a new version of app a, and waits until it is ready.
+func (w *testServer) replace(code string) {
+	w.deploy("a/main", code)
+	w.wait(fakeStart + time.Second)
+}
+
+// beginTrial returns once a trial of app a has a process.
+func (w *testServer) beginTrial(id string) {
+	for w.trial("a", id).Version == "" {
+		w.wait(time.Second)
+	}
+}
+
+func (w *testServer) appLog() string { return w.api("GET", "log?document=a&lines=1000", "") }
+
+func (w *testServer) post(user, path string) string {
+	defer time.Sleep(time.Millisecond) // See get.
+	return w.do("POST", path, "", headerSession, user)
+}
+
+func TestClientWithoutAPageGetsTheNewProcessAtItsNextCall(t *testing.T) {
+	for cause, change := range map[string]func(w *testServer){
+		"deployment": func(w *testServer) { w.replace("two") },
+		"trial":      func(w *testServer) { w.try("a", "1") },
+		"reload":     func(w *testServer) { w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`) },
+		"secret":     func(w *testServer) { w.giveSecret("new") },
+	} {
+		t.Run(cause, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				w.restartIsolated()
+				w.deploy("a/main", "one")
+				w.returning("program", "/a/")
+				w.visit("ada")
+				w.socket("ben", "a")
+				w.get("moved here", "/a/data", "Referer", "https://apps.example/a/")
+				w.get("moved here", "/a/data")
+
+				change(w)
+				w.has(w.get("program", "/a/"), "process 2.")
+				for _, user := range []string{"ada", "ben", "moved here"} {
+					w.has(user+": "+w.get(user, "/a/data"), "process 1.")
+				}
+			})
+		})
+	}
+}
+
+func TestClientStaysWhileItMayBePollingAJob(t *testing.T) {
+	for job, stays := range map[time.Duration]time.Duration{time.Minute: time.Minute + pollGrace, time.Hour: clientLimit + 5*time.Second} {
+		withTestServer(t, func(w *testServer) {
+			w.deploy("a/main", "one")
+			w.post("program", "/a/job")
+			w.reportWork(1, job)
+			w.replace("two")
+
+			w.wait(stays - 15*time.Second)
+			w.has(w.get("program", "/a/"), "process 1.")
+			w.wait(15 * time.Second)
+			w.has(w.get("program", "/a/"), "process 2.")
+		})
+	}
+}
+
+func TestCallOfGradioFinishesWhereItBegan(t *testing.T) {
+	for name, steps := range map[string][]string{
+		"curl":      {"POST call/save", "GET call/save/1"},
+		"two calls": {"POST call/save", "POST call/save", "GET call/save/1", "POST call/save", "GET call/save/2", "GET call/save/3"},
+		"files":     {"POST upload", "POST queue/join", "POST queue/join", "GET queue/data", "GET file=/tmp/x"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				call := func(step string) string {
+					defer time.Sleep(time.Millisecond)
+					var method, path string
+					fmt.Sscan(step, &method, &path)
+					return step + ": " + w.do(method, "/a/ui/gradio_api/"+path, "", headerSession, "program")
+				}
+				w.deploy("a/main", "one")
+				call(steps[0])
+				w.replace("two")
+
+				for _, step := range steps[1:] {
+					w.has(call(step), "process 1.")
+				}
+				w.has(call(steps[0]), "process 2.")
+			})
+		})
+	}
+}
+
+func TestOutdatedProcessWithATimerStopsAtItsFirstRest(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one")
+		w.returning("program", "/a/")
+		for i := range 6 {
+			if i == 2 {
+				w.deploy("a/main", "two")
+			}
+			w.usage.Store(1, meter.Usage{Seconds: 0.4 * float64(i+1)})
+			w.wait(5 * time.Second)
+		}
+
+		w.has(w.appLog(), "[1] usher: stopped", "!still working")
+	})
+}
+
+func TestJobInTheBackgroundKeepsAProcessWithoutData(t *testing.T) {
+	for cause, stop := range map[string]func(w *testServer){
+		"deployment":   func(w *testServer) { w.replace("two") },
+		"idle timeout": func(*testServer) {},
+	} {
+		t.Run(cause, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				w.deploy("a/main", "one", "a/"+settingsFile, "idle_timeout: 1m")
+				w.beginTrial("1") // No request has set the app's idle time.
+				w.reportWork(1, 10*time.Minute)
+				w.try("a", "1")
+				stop(w)
+
+				w.wait(9 * time.Minute)
+				w.has(w.appLog(), "![1] usher: stopped", "![1] usher: waiting")
+				w.wait(2 * time.Minute)
+				w.has(w.appLog(), "[1] usher: stopped", "!still working")
+			})
+		})
+	}
+}
+
+func TestQuickDeploymentsWithoutVisitorsRaiseNoWarning(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one")
+		w.beginTrial("1")
+		w.burn(30 * time.Second)
+		w.try("a", "1")
+		w.try("a", "2")
+
+		w.wait(time.Minute)
+		w.has(w.api("GET", "documents", ""), "!still working")
+	})
+}
+
+func TestKillOfAProcessWithoutDataIsReported(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "ignores the signal")
+		w.get("program", "/a/")
+		w.replace("two")
+
+		w.wait(exitGrace + 5*time.Second)
+		w.has(w.api("GET", "documents", ""), "was killed")
+	})
+}
+
+func TestOldestPagesEndBeyondTheLimitOnOutdatedProcesses(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one")
+		for i := range maxOutdated {
+			w.socket(fmt.Sprint("user", i), "a")
+			w.try("a", strconv.Itoa(i))
+		}
+		w.wait(2 * time.Second)
+		w.has(w.appLog(), "!stopped")
+
+		w.socket("ada", "a")
+		go w.get("user0", "/a/save?for=1h")
+		w.try("a", "last")
+		w.wait(2 * time.Second)
+		w.has(w.appLog(), "[1] usher: stopped", "oldest of more than 16 outdated processes; open pages that end with it: 1", "![2] usher: stopped")
+		w.has(w.api("GET", "documents", ""), "still working")
+	})
+}
+
+func TestEngineListsItsRunningVersionsAndTheirPages(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one")
+		began := time.Now()
+		w.socket("ada", "a")
+		w.socket("ada", "a")
+		w.visit("ben")
+		w.returning("program", "/a/")
+
+		w.write("a/main", "two")
+		w.try("a", "1")
+		w.page("ada", "/a/") // a third tab
+		w.equal("pages on older versions", w.trial("a", "1").OlderPages, 3)
+
+		var byApp map[string][]api.AppVersion
+		testkit.OK(w, json.Unmarshal([]byte(w.api("GET", "versions", "")[4:]), &byApp))
+		var got []string
+		for _, v := range byApp["a"] {
+			got = append(got, fmt.Sprint(v.Outdated, v.Processes, v.Users, v.Started.Equal(began)))
+		}
+		w.equal("outdated, processes, users, and whether it started first", got, "[false 1 1 false true 1 2 true]")
+	})
+}

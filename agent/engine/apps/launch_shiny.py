@@ -59,10 +59,10 @@ def report_extended_tasks() -> None:
     original = ExtendedTask._execution_wrapper
     running: "list[None]" = []
 
-    async def execute(task: Any, *arguments: Any, **options: Any) -> None:
+    async def execute(task: Any, *arguments: Any, **options: Any) -> Any:
         running.append(None)
         try:
-            await original(task, *arguments, **options)
+            return await original(task, *arguments, **options)
         finally:
             running.pop()
 

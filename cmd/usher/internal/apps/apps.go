@@ -115,10 +115,7 @@ func list(c *command.Call) error {
 		}
 		o.Table([]string{"APP", "VERSION", "PROCESSES", "USERS", "CPU", "DEPLOYED", "BY", "ADDRESS", "ACCESS"}, rows)
 		o.Line("")
-		if len(running) > 0 {
-			o.Section(append([]string{"APP"}, runningHead()...), running)
-			o.Line("")
-		}
+		o.Section(append([]string{"APP"}, runningHead()...), running)
 		o.Section([]string{"NODE", "ISOLATION"}, engines)
 		if len(l.Without) > 0 {
 			o.Line("%s", withoutEngine(l))

@@ -257,7 +257,7 @@ func printOlderPages(c *command.Call, r result) {
 		return
 	}
 
-	fmt.Fprintf(c.Stderr, "older versions keep running for %s, until reloaded or closed; usher app show %s lists them\n",
+	fmt.Fprintf(c.Stderr, "still on older versions until reloaded: %s; usher app show %s lists these versions\n",
 		output.Plural(pages, "open page"), output.ShellQuote(r.App))
 }
 

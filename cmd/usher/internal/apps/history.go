@@ -58,10 +58,7 @@ func show(c *command.Call) error {
 		}
 		o.Facts("app", a.Name, "address", a.URL, "access", output.Audience(a.OpenTo))
 		o.Line("")
-		if running := runningRows(c, a); len(running) > 0 {
-			o.Section(runningHead(), running)
-			o.Line("")
-		}
+		o.Section(runningHead(), runningRows(c, a))
 		o.Table([]string{"NUMBER", "DEPLOYED", "BY", "RESULT", "DATA AS OF"}, rows)
 		o.Missing(a.Missing)
 	})

@@ -23,7 +23,10 @@ func testApp() fakeAPI {
 			{Number: 1, Revision: 80, At: ago(50 * time.Hour), Result: "started"},
 		},
 		Nodes: []api.AppNode{
-			{AppsEngine: api.AppsEngine{Node: ref("bi1"), Isolation: "files"}, Version: "0a1b2c3d", Processes: 1, Users: 2, Bytes: 1 << 27},
+			{
+				AppsEngine: api.AppsEngine{Node: ref("bi1"), Isolation: "files"}, Version: "0a1b2c3d", Processes: 1, Users: 2, Bytes: 1 << 27,
+				Running: []api.AppVersion{{Version: "0a1b2c3d", Users: 1}, {Version: "9f8e7d6c", Outdated: true, Users: 1}},
+			},
 			{AppsEngine: api.AppsEngine{Node: ref("bi2"), Isolation: "off"}, Error: "version 0a1b2c3d did not start: exit status 1"},
 		},
 	}

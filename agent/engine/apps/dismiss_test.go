@@ -104,7 +104,9 @@ func TestMemoryLimitEndsTheWaitForRest(t *testing.T) {
 
 func TestAgentsStopWaitsForAJobAndForHeldRequests(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
-		stop := func(held bool) string { return w.api("POST", "stop", fmt.Sprintf(`{"document": "a", "held": %t}`, held)) }
+		stop := func(held bool) string {
+			return w.api("POST", "stop", fmt.Sprintf(`{"document": "a", "held": %t}`, held))
+		}
 		w.startSingle("one")
 		c := w.socket("ada", "a")
 		w.reportWork(1, 10*time.Second)

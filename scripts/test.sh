@@ -27,7 +27,7 @@ proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors
 address       all  the DNS server behind Unbound, and a floating address with keepalived
 edge          all  two edges in a DMZ, with a firewall, uploads, sign-in, and killed doors and edges
 applications  all  Jupyter, Shiny and Streamlit behind the doors
-frameworks    all  the apps engine with each kind of app in Chromium, and builds with uv and renv
+frameworks    all  each kind of app in Chromium, its jobs during deployments and drains, and builds with uv and renv
 qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
 providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
@@ -169,6 +169,7 @@ step_frameworks() {
   add_conda "$name" --file "$pins"
   # The tests run python3 and Rscript, so the system's must not come first.
   PATH=$cache/$name/bin:$PATH USHER_TESTS=slow,e2e gotest ./agent/engine/apps
+  PATH=$cache/$name/bin:$PATH USHER_TESTS=e2e gotest -run TestEveryJobFinishesAndEveryClientGetsTheNewVersion ./scripts/e2e
 }
 
 step_simulations() {

@@ -282,7 +282,7 @@ func TestEveryNodeWarnsOfAnEngineForAppsWithoutAReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.seedApp() // with a replica on alpha
-		load := peer.Load{Engines: []peer.EngineLoad{{Name: api.AppsLibrary, ListHash: 1}}}
+		load := peer.Load{Engines: []peer.EngineLoad{{Name: api.AppsLibrary}}}
 		r.tr.morePeers = []peer.Peer{{ID: n2, Name: "beta", Status: peer.StatusAlive, Load: load}}
 		warns := func() bool {
 			all, err := r.client(n1, r.tok.Viewer).Warnings(t.Context())

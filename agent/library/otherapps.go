@@ -3,14 +3,12 @@ package library
 import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// HasOtherApps reports whether e is a node's engine for apps, and its folder is not a replica of their library although it should be.
+// HasOtherApps reports whether a name is that of a node's engine for apps, and its folder is not a replica of their library although it should be.
 // The folder may then hold the apps of an earlier cluster, for which this one has no grants.
-func HasOtherApps(v fsm.View, n *fsm.Node, e *peer.EngineLoad) bool {
-	listsApps := e.Name == api.AppsLibrary && e.ListHash != 0
-	if !listsApps {
+func HasOtherApps(v fsm.View, n *fsm.Node, engine string) bool {
+	if engine != api.AppsLibrary {
 		return false
 	}
 

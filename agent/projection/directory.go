@@ -66,7 +66,7 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 			if e.FromCluster && owners.of(e.Name).EngineURL(e.Name) == "" {
 				continue
 			}
-			if library.HasOtherApps(v, n, &e) {
+			if library.HasOtherApps(v, n, e.Name) {
 				continue
 			}
 			d.Engines = append(d.Engines, candidateOf(n, p, e, self, site))

@@ -18,7 +18,7 @@ func TestEngineForAppsGetsNoUsersWhileOnlyOtherNodesHaveTheLibrary(t *testing.T)
 			Engines: []string{"apps", "wiki"},
 		}
 	}
-	load := peer.Load{Engines: []peer.EngineLoad{{Name: "apps", ListHash: 1}, {Name: "wiki", ListHash: 1}}}
+	load := peer.Load{Engines: []peer.EngineLoad{{Name: "apps"}, {Name: "wiki"}}}
 	members := []peer.Peer{{ID: first, Load: load}, {ID: second, Load: load}}
 
 	for _, test := range []struct {

@@ -491,7 +491,7 @@ func Warnings(s overview.State) []api.Warning {
 // otherAppsWarnings names the nodes to which the doors send no users of apps. A node that has just joined may still be opening its folder.
 func otherAppsWarnings(s overview.State) (out []api.Warning) {
 	for _, n := range s.View.Nodes() {
-		hasOtherApps := func(e peer.EngineLoad) bool { return library.HasOtherApps(s.View, n, &e) }
+		hasOtherApps := func(e peer.EngineLoad) bool { return library.HasOtherApps(s.View, n, e.Name) }
 		isSettled := s.Alive(n.ID) && s.Now.Time().Sub(n.Joined.Time()) >= time.Minute
 		if !isSettled || !slices.ContainsFunc(s.Peers.Of(n.ID).Load.Engines, hasOtherApps) {
 			continue

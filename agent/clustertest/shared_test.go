@@ -447,8 +447,8 @@ func TestClosingTheSessionsOfADrainingServerIncludesThoseWhoseNodeHasStopped(t *
 			t.Fatalf("closing the %d absent sessions of an active server returned %v, want some, and an error", e.AbsentSessions, err)
 		}
 		c.succeeds(client.DrainEngine(t.Context(), e.ID, api.StateChange{}))
+		time.Sleep(time.Second)
 		testkit.OK(t, client.CloseEngineSessions(t.Context(), e.ID))
-		time.Sleep(4 * time.Second)
 		c.wantServer("while their node is down", early.At(other), "wiki-2")
 
 		owner.Start()

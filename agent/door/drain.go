@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -53,10 +54,31 @@ func (d *Door) ExpiredSessions() int { return d.traces.Expired(d.routes().Has) }
 // stateForReturning is like assignedState, for a user who returns to their work.
 func (d *Door) stateForReturning(e peer.EngineID) peer.State {
 	state := d.assignedState(e)
-	if state == peer.StateDraining && d.cfg.DrainAdmits != nil && d.cfg.DrainAdmits(e) {
+	if state != peer.StateDraining || d.cfg.DrainAdmits == nil {
+		return state
+	}
+
+	_, isOverdue := d.overdueEngines.Load(e.Name())
+	if !isOverdue && d.cfg.DrainAdmits(e) {
 		return peer.StateActive
 	}
 	return state
+}
+
+// CloseSharedSessions ends all sessions of a shared engine that this node knows, at the deadline of its drain. No user returns to the
+// engine until it has been activated, although the counts of other nodes may show sessions for a moment longer.
+func (d *Door) CloseSharedSessions(engine string) {
+	d.overdueEngines.Store(engine, nil)
+	d.owner.EndShared(engine, ending.Drained)
+}
+
+// forgetEndedDrains removes the engines that no longer drain from d.overdueEngines.
+func (d *Door) forgetEndedDrains() {
+	for name := range d.overdueEngines.Range {
+		if d.assignedState(peer.MakeEngineID(d.cfg.Self, name.(string))) != peer.StateDraining {
+			d.overdueEngines.Delete(name)
+		}
+	}
 }
 
 // DivertLag returns how long load balancers and edges may keep sending new connections to this door after it has asked them to stop (see

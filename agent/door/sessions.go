@@ -48,9 +48,6 @@ func (d *Door) Counters() Counters {
 // closeTimeout to finish, and its cookie then opens a new session.
 func (d *Door) CloseSession(id session.ID, why ending.Reason) bool { return d.owner.End(id, why) }
 
-// CloseSharedSessions ends all sessions of a shared engine that this node knows, at the deadline of its drain.
-func (d *Door) CloseSharedSessions(engine string) { d.owner.EndShared(engine, ending.Drained) }
-
 // Sessions returns the local sessions that keep accepts, oldest first. A nil keep accepts all. keep must not call the door.
 func (d *Door) Sessions(keep func(session.Info) bool) []session.Info { return d.owner.List(keep) }
 

@@ -251,9 +251,6 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	if opened && ended && c.Open == "" {
 		return nil, Refuse(RefusedEnded)
 	}
-	if opened && o.hasEndedDuringDrain(e, &c) {
-		return nil, Refuse(RefusedEnded)
-	}
 	if opened && c.Trace == TraceOpen {
 		resumed := o.resume(&c, ended)
 		if !resumed {

@@ -75,18 +75,6 @@ func (o *Owner) movedElsewhere(c *Claim) peer.EngineID {
 	return o.routes().Owner(trace.Engine)
 }
 
-// hasEndedDuringDrain reports whether a cookie is about to bring a session back to a draining shared engine after its trace has
-// expired. Only the trace shows the end of a session that no node had; see EndShared.
-func (o *Owner) hasEndedDuringDrain(e *LocalEngine, c *Claim) bool {
-	isCookie := c.Open == "" && c.History == nil
-	if !isCookie || !o.routes().Has(c.Engine) || o.cfg.Assigned(e.ID) != peer.StateDraining {
-		return false
-	}
-
-	trace, exists := o.traces.Find(affinity.OfSession(c.Session))
-	return exists && !trace.Open
-}
-
 // EndShared ends all sessions of a shared engine, including those whose node has stopped, which exist only as traces.
 func (o *Owner) EndShared(engine string, why ending.Reason) {
 	if e := o.Engines()[engine]; e != nil {

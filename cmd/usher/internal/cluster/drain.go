@@ -282,19 +282,21 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 			return false, command.Failed("see usher node show "+output.NodeName(e.Node),
 				"%s is active: someone else has changed its state", what)
 		}
+
+		overdue := deadline > 0 && c.Now().Sub(began) >= deadline
 		left := leftText(e.Sessions, e.Runs)
-		if e.AbsentSessions > 0 {
+		if e.AbsentSessions > 0 && !overdue { // For a moment, the sessions that the deadline has ended count as absent.
 			left += fmt.Sprintf(" (%d idle since their node stopped)", e.AbsentSessions)
 		}
 		g.Show("%s is draining: %s, %s", what, left, output.Duration(c.Now().Sub(began)))
+
 		polls++
-		overdue := deadline > 0 && c.Now().Sub(began) >= deadline
 		isEmpty := e.Sessions == 0 && (len(e.Runs) == 0 || overdue)
 		cannotEndMore := absentRemain != nil && e.Sessions == e.AbsentSessions
 		over := (isEmpty || cannotEndMore) && polls >= settledPolls
 		if overdue && !over {
 			err := endSessions(c, e.ID)
-			if err == nil && e.AbsentSessions > 0 { // This fails if an agent has an earlier version.
+			if err == nil && e.Shared { // This fails if an agent has an earlier version.
 				absentRemain = c.Do(func(ctx context.Context) error { return c.API.CloseEngineSessions(ctx, e.ID) })
 			}
 			return false, err

@@ -96,8 +96,15 @@ func (o *Owner) dropRerouted() {
 		if r.inUse() || !shared.Has(r.Engine.Name()) {
 			return
 		}
+
+		// If the copies of two nodes cross, each sees a later use at the other. Only the owner then yields, or no node would list the session.
+		later := r.seen
+		if shared.Owner(r.Engine.Name()) != r.Engine.ID {
+			later += int64(affinity.CallTimeout)
+		}
+
 		trace, _ := o.traces.Find(affinity.OfSession(r.ID))
-		if trace.Copy && trace.Engine == r.Engine.Name() && trace.Used.UnixNano() >= r.seen {
+		if trace.Copy && trace.Engine == r.Engine.Name() && trace.Used.UnixNano() >= later {
 			r.Engine.mu.Lock()
 			r.Engine.elsewhere++ // first, so that no session slips past the limit meanwhile
 			r.Engine.mu.Unlock()

@@ -81,7 +81,8 @@ func (e *Engine) Stop(ctx context.Context, app string, held bool) (serves, done 
 	if resp.status != http.StatusOK || json.Unmarshal(resp.body, &out) != nil {
 		return false, true
 	}
-	return out.State == StopServing, out.State == StopDone
+	serves = out.State == StopServing
+	return serves, !serves && out.State != StopWaiting
 }
 
 // TrialRequest is the body of POST trial. The first request with an ID begins a trial start, and later ones return its state.

@@ -53,20 +53,20 @@ def close_with_error(app_type: Any) -> None:
     app_type.__init__ = create
 
 
-def report_extended_tasks() -> None:
-    from shiny.reactive import ExtendedTask
-
-    original = ExtendedTask._execution_wrapper
+def report_calls(module: str, owner: str, method: str) -> None:
+    """Reports work while an asynchronous method of a class runs."""
+    of: type = getattr(importlib.import_module(module), owner)
+    original = getattr(of, method)
     running: "list[None]" = []
 
-    async def execute(task: Any, *arguments: Any, **options: Any) -> Any:
+    async def execute(*arguments: Any, **options: Any) -> Any:
         running.append(None)
         try:
-            return await original(task, *arguments, **options)
+            return await original(*arguments, **options)
         finally:
             running.pop()
 
-    ExtendedTask._execution_wrapper = execute
+    setattr(of, method, execute)
     report_work(lambda: bool(running))
 
 
@@ -81,7 +81,9 @@ with contextlib.suppress(ImportError):  # Older versions have no bookmarks.
 importlib.import_module("shiny._app").SANITIZE_ERRORS = not os.environ.get("USHER_APP_SHOW_ERRORS")  # the default of each App
 close_with_error(importlib.import_module("shiny").App)
 with contextlib.suppress(ImportError, AttributeError):  # Another version may differ, and must still start.
-    report_extended_tasks()
+    report_calls("shiny.reactive", "ExtendedTask", "_execution_wrapper")
+with contextlib.suppress(ImportError, AttributeError):  # An asynchronous effect does not keep the process from responding to probes.
+    report_calls("shiny.reactive._core", "ReactiveEnvironment", "flush")
 report_work_after_responses()
 limit_shutdown()
 require_engine()

@@ -176,11 +176,13 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 func TestDeploymentFollowsOnlyLinksInsideItsFolder(t *testing.T) {
 	dir, f, server := t.TempDir(), newFixture(t), newFakeAPI(t)
 	testkit.OK(t, os.MkdirAll(filepath.Join(dir, "sales", "src"), 0o700))
-	for _, name := range []string{"private", "sales/app.R", "sales/src/utils.R"} {
+	for _, name := range []string{"private", "sales/app.R", "sales/src/utils.R", "sales/keys.txt"} {
 		commandtest.PutFile(t, filepath.Join(dir, name), "run()", 0o600)
 	}
+	commandtest.PutFile(t, filepath.Join(dir, "sales", ".usherignore"), "keys.txt", 0o600)
 	for name, target := range map[string]string{
 		"copy.R": "src/utils.R", "lib": "src", "outside": "../private", "broken": "nothing", "src/circle": "..",
+		"public.txt": "keys.txt",
 	} {
 		if err := os.Symlink(target, filepath.Join(dir, "sales", name)); err != nil {
 			t.Skipf("this user cannot create links: %v", err)
@@ -190,7 +192,7 @@ func TestDeploymentFollowsOnlyLinksInsideItsFolder(t *testing.T) {
 	server.fill()
 	got := strings.ReplaceAll(runCommand(t, f, server, "app", "deploy", filepath.Join(dir, "sales")), filepath.Join(dir, "sales"), "")
 	for text, want := range map[string]bool{
-		`"copy.R"`: true, `"lib/utils.R"`: true, `"outside"`: false,
+		`"copy.R"`: true, `"lib/utils.R"`: true, `"outside"`: false, `"public.txt"`: false, "skipped /public.txt,": true,
 		"skipped /outside,": true, "skipped /broken,": true, "skipped /src/circle,": true, "skipped /lib/circle,": true,
 	} {
 		if strings.Contains(filepath.ToSlash(got), text) != want {

@@ -333,7 +333,7 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 			return fs.SkipDir
 		}
 		return nil
-	case w.followsLinks && d.Type()&fs.ModeSymlink != 0 && isInnerLink(w.source, rel):
+	case d.Type()&fs.ModeSymlink != 0 && w.follows(rel):
 		return fs.WalkDir(os.DirFS(w.source), rel, w.visit) // WalkDir follows a link at its root.
 	case d.IsDir():
 		w.dirs = append(w.dirs, norm.NFC.String(rel))
@@ -373,8 +373,30 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 	return nil
 }
 
-// isInnerLink reports whether the link rel in the directory source leads to something in that directory, and not in a circle.
-func isInnerLink(source, rel string) bool {
+// follows reports whether the target of a link is uploaded in its place. A link must not publish what the walk leaves out.
+func (w *walker) follows(link string) bool {
+	target, isInner := innerTarget(w.source, link)
+	if !w.followsLinks || !isInner {
+		return false
+	}
+
+	for name := target; name != "."; name = path.Dir(name) {
+		info, err := os.Stat(filepath.Join(w.source, filepath.FromSlash(name)))
+		if err != nil {
+			return false
+		}
+		why, err := w.excluder.Check(name, info.IsDir())
+		isLeftOut := why != glob.Included || glob.Generated(name) || name == fsm.OwnFolder
+		if err != nil || isLeftOut {
+			return false
+		}
+	}
+	return true
+}
+
+// innerTarget returns the path in the directory source to which the link rel leads. It reports false if the link leads elsewhere, or in a
+// circle.
+func innerTarget(source, rel string) (string, bool) {
 	resolve := func(rel string) string {
 		whole, _ := filepath.Abs(filepath.Join(source, filepath.FromSlash(rel)))
 		resolved, _ := filepath.EvalSymlinks(whole) // It is empty for a broken link.
@@ -389,10 +411,12 @@ func isInnerLink(source, rel string) bool {
 	for dir := rel; dir != "."; {
 		dir = path.Dir(dir)
 		if contains(target, resolve(dir)) {
-			return false
+			return "", false
 		}
 	}
-	return contains(resolve("."), target)
+
+	inner, err := filepath.Rel(resolve("."), target)
+	return filepath.ToSlash(inner), err == nil && filepath.IsLocal(inner)
 }
 
 // ignoredText counts the ignored files by pattern, so that the user can tell whether any of them matter.

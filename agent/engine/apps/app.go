@@ -124,11 +124,14 @@ type process struct {
 	bytes    int64
 	seconds  float64 // CPU time at the last measurement
 
-	unanswered int       // requests to which it has not begun to respond, in an app with data even if their clients have left
-	share      float64   // the CPU seconds between the last two measurements
-	computed   time.Time // when it last used the CPU noticeably
-	awaited    time.Time // when a request last waited because the process did not respond
-	stopped    time.Time // when its five minutes for a stop began; set once, before its signal
+	unanswered int // requests to which it has not begun to respond, in an app with data even if their clients have left
+
+	progressing int // responses that it is still streaming; see isProgress
+
+	share    float64   // the CPU seconds between the last two measurements
+	computed time.Time // when it last used the CPU noticeably
+	awaited  time.Time // when a request last waited because the process did not respond
+	stopped  time.Time // when its five minutes for a stop began; set once, before its signal
 
 	started    time.Time
 	outdatedAt time.Time // when adjust first found it outdated

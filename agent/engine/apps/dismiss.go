@@ -29,15 +29,17 @@ func (a *app) mayPutOff(p *process, now time.Time) bool {
 }
 
 // servesOn reports whether an app gets new requests although its stop has been requested. Holding them would not shorten work in the
-// background, and would keep a call of Gradio from finishing.
+// background or a streamed response, and would keep a client from getting its result.
 func (a *app) servesOn(now time.Time) bool {
 	for _, u := range a.sessions {
-		midCall := u.process != nil && u.gradio.isUnfinished() && now.Sub(u.used) < pollGrace
-		if midCall && a.mayPutOff(u.process, now) {
+		isClient := u.process != nil && now.Sub(u.used) < pollGrace
+		if isClient && u.awaitsResult(now) && a.mayPutOff(u.process, now) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(a.processes, func(p *process) bool { return p.reports && a.mayPutOff(p, now) })
+
+	hasJob := func(p *process) bool { return (p.reports || p.progressing > 0) && a.mayPutOff(p, now) }
+	return slices.ContainsFunc(a.processes, hasJob)
 }
 
 // dismiss ends some processes for a planned stop, unless it is too early for that. The caller repeats it until they have ended.

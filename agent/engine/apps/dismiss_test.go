@@ -89,6 +89,42 @@ func TestAppWithDataDeliversTheResultOfAGradioCall(t *testing.T) {
 	})
 }
 
+func TestAppWithDataFinishesAStreamedSave(t *testing.T) {
+	for cause, replace := range replacements() {
+		t.Run(cause, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				w.restartIsolated()
+				w.startSingle("one")
+				saved := make(chan string, 1)
+				go func() { saved <- w.get("ada", "/a/progress") }()
+				w.wait(time.Second)
+				replace(w)
+
+				w.has(w.page("ben", "/a/"), "one in process 1.")
+				w.has(<-saved, "all rows are saved")
+				w.wait(30 * time.Second)
+				w.has(w.page("ben", "/a/"), "in process 2.")
+			})
+		})
+	}
+}
+
+func TestAppWithDataLetsAClientPollForTheResultOfItsJob(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.startSingle("one")
+		w.post("program", "/a/job")
+		w.reportWork(1, 20*time.Second)
+		w.deploy("a/main", "two")
+
+		for range 2 {
+			w.wait(14 * time.Second)
+			w.has(w.get("program", "/a/"), "one in process 1.")
+		}
+		w.wait(pollGrace)
+		w.has(w.get("program", "/a/"), "two in process 2.")
+	})
+}
+
 func TestMemoryLimitEndsTheWaitForRest(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.startSingle("like R")
@@ -111,7 +147,7 @@ func TestAgentsStopWaitsForAJobAndForHeldRequests(t *testing.T) {
 		c := w.socket("ada", "a")
 		w.reportWork(1, 10*time.Second)
 		w.has(stop(true), "serving")
-		w.has(w.get("ben", "/a/"), "process 1.")
+		w.has(w.page("ben", "/a/"), "process 1.")
 
 		w.wait(11 * time.Second)
 		w.has(stop(false), "waiting")

@@ -50,6 +50,7 @@ func (s gradioStep) continuesCall() bool { return s == readsOne || s == readsAll
 
 // gradioCalls is the progress of one session's calls.
 type gradioCalls struct {
+	hasBegun bool // it has made a call
 	uploaded bool // a file waits for its call
 	begun    int  // calls whose results have not been read
 }
@@ -60,9 +61,9 @@ func (c gradioCalls) isUnfinished() bool { return c.uploaded || c.begun > 0 }
 func (c gradioCalls) after(step gradioStep) gradioCalls {
 	switch step {
 	case uploads:
-		c.uploaded = true
+		c = gradioCalls{hasBegun: true, uploaded: true, begun: c.begun}
 	case beginsCall:
-		c = gradioCalls{begun: c.begun + 1}
+		c = gradioCalls{hasBegun: true, begun: c.begun + 1}
 	case readsOne:
 		c.begun = max(c.begun-1, 0)
 	case readsAll:

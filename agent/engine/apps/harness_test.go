@@ -236,8 +236,14 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			io.WriteString(f.out, "saved\n")
 		}
 	case path == "/stream":
+		w.Header().Set("Content-Type", "text/event-stream")
 		http.NewResponseController(w).Flush()
 		_ = cadence.Sleep(f.ctx, time.Hour)
+	case path == "/progress":
+		http.NewResponseController(w).Flush()
+		if cadence.Sleep(f.ctx, time.Minute) == nil {
+			io.WriteString(w, "all rows are saved")
+		}
 	case path == "/block":
 		f.busy.Store(time.Now().Add(time.Hour).UnixNano())
 	case path == "/crash":

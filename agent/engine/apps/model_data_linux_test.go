@@ -417,6 +417,7 @@ func (s *dataSystem) run(ctx context.Context, cmd *exec.Cmd, _ io.Writer, o supe
 
 func (p *dataProcess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/hold" { // A stream stands for an open page.
+		w.Header().Set("Content-Type", "text/event-stream")
 		http.NewResponseController(w).Flush()
 		<-r.Context().Done()
 		return

@@ -25,20 +25,22 @@ func (p *process) outdatedFor(now time.Time) time.Duration {
 	return now.Sub(p.outdatedAt)
 }
 
-// mayBePolled reports whether a client may still ask an outdated process about a job in the background.
-func (p *process) mayBePolled(now time.Time) bool {
-	return now.Sub(p.reported) < pollGrace && p.outdatedFor(now) < clientLimit
-}
-
 // isOutdatedClient reports whether a session has an outdated process, and no page that depends on it.
 func (u *session) isOutdatedClient() bool {
 	return u.process != nil && u.process.outdated && !u.hasPage
 }
 
+// awaitsResult reports whether a session may still ask its process for the result of a call or a job.
+func (u *session) awaitsResult(now time.Time) bool {
+	if u.gradio.hasBegun { // Its requests show exactly when it has its results, and its own calls count as jobs.
+		return u.gradio.isUnfinished()
+	}
+	return !u.hasPage && now.Sub(u.process.reported) < pollGrace
+}
+
 // stays reports whether an outdated client keeps its process at its next call.
 func (u *session) stays(now time.Time) bool {
-	midCall := u.gradio.isUnfinished() && u.process.outdatedFor(now) < clientLimit
-	return midCall || u.process.mayBePolled(now)
+	return u.awaitsResult(now) && u.process.outdatedFor(now) < clientLimit
 }
 
 // isUser reports whether a session counts as a user of its process. A client that will leave at its next call does not.

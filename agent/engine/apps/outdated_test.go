@@ -101,6 +101,7 @@ func TestCallOfGradioFinishesWhereItBegan(t *testing.T) {
 				}
 				w.deploy("a/main", "one")
 				call(steps[0])
+				w.reportWork(1, time.Minute) // The calls of other clients must not keep this one.
 				w.replace("two")
 
 				for _, step := range steps[1:] {

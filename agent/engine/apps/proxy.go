@@ -166,6 +166,14 @@ func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 	if v.saves && !v.socket() && len(v.earlier) == 0 { // A repeated request needs the visit, which ends with its client.
 		transport = finisher{s, v.process}
 	}
+
+	showsProgress := false
+	defer func() {
+		if showsProgress {
+			s.locked(func() { v.process.progressing-- })
+		}
+	}()
+
 	// ReverseProxy is safe here, because the door has already rejected or removed the unsafe parts of a request that ReverseProxy would
 	// forward.
 	(&httputil.ReverseProxy{
@@ -173,6 +181,12 @@ func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 		ModifyResponse: func(resp *http.Response) error {
 			s.rewriteLocation(resp, v)
 			v.limitCaching(resp.Header)
+
+			showsProgress = isProgress(v.Method, resp)
+			if showsProgress {
+				s.locked(func() { v.process.progressing++ })
+			}
+
 			if conn, ok := resp.Body.(io.ReadWriteCloser); ok && resp.StatusCode == http.StatusSwitchingProtocols {
 				resp.Body = watchedSocket{conn, v.process}
 			} else if v.getsResumeScript() {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/cadence"
@@ -118,10 +119,17 @@ func (s *Server) readReports(a *app) {
 	}
 }
 
+// isProgress reports whether a response is streamed by work that will end. A feed that a client has subscribed to never does.
+func isProgress(method string, resp *http.Response) bool {
+	kind, _, _ := strings.Cut(resp.Header.Get("Content-Type"), ";")
+	isFeed := method == http.MethodGet && (kind == "text/event-stream" || kind == "multipart/x-mixed-replace")
+	return resp.ContentLength < 0 && resp.StatusCode != http.StatusSwitchingProtocols && !isFeed
+}
+
 // isAtRest reports whether a process shows no sign of work. It waits for the response to a probe.
 func (s *Server) isAtRest(ctx context.Context, p *process) bool {
 	var works bool
-	s.locked(func() { works = p.unanswered > 0 || time.Since(p.computed) < quietFor })
+	s.locked(func() { works = p.unanswered > 0 || p.progressing > 0 || time.Since(p.computed) < quietFor })
 	if works || p.reportsWork() {
 		return false
 	}

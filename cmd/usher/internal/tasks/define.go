@@ -382,7 +382,8 @@ func secretCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "set", Usage: "set a secret", ArgsUsage: "NAME",
-				Description: "The file must contain the value as a single line. The cluster stores it encrypted and never shows it. " +
+				Description: "The file contains the value, which may have several lines only with --app. " +
+					"The cluster stores it encrypted and never shows it. " +
 					"A task substitutes it for ${secret:NAME} in a header:\n  usher secret set hook --file token.txt\n" +
 					"  usher task add notify --url https://example.com/hook --header 'Authorization: Bearer ${secret:hook}' " +
 					"--trigger 'after nightly failed'\nWith --app, it is an environment variable of that app, and needs the role admin:\n" +

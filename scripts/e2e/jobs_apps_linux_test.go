@@ -39,7 +39,7 @@ app = fastapi.FastAPI()
 app.get("/")(lambda: fastapi.responses.HTMLResponse(job.page))
 app.get("/poll")(lambda: job.stamp)
 @app.post("/save")
-def save(tasks: fastapi.BackgroundTasks) -> None:
+def save(tasks: fastapi.BackgroundTasks) -> object:
     ` + save + "\n"
 	}
 	notebook := `{"nbformat": 4, "nbformat_minor": 4, "metadata": {"kernelspec": {"name": "python3", "display_name": "Python"}},
@@ -74,6 +74,7 @@ function() save_now()
 		{"gradio", "request", "app.py", gradio("return job.save()"), false},
 		{"gradio", "progress", "app.py", gradio("for progress in job.steps():\n        yield str(progress)\n        time.sleep(0.5)"), false},
 		{"fastapi", "request", "app.py", fastAPI("job.save()"), false},
+		{"fastapi", "progress", "app.py", fastAPI("return fastapi.responses.StreamingResponse(job.progress())"), false},
 		{"fastapi", "background", "app.py", fastAPI("tasks.add_task(job.save_later)"), false},
 		{"fastapi", "background-without-data", "app.py", fastAPI("tasks.add_task(job.save_later)"), true},
 		{"flask", "request", "app.py", `import flask, job

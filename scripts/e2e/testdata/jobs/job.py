@@ -6,7 +6,7 @@ import time
 from typing import Callable, Iterator
 
 control: pathlib.Path = pathlib.Path(os.environ["CONTROL"])
-page: str = """<button onclick="fetch('save', {method: 'POST'})">Add</button>"""
+page: str = """<button onclick="fetch('save', {method: 'POST'}).then(r => r.text())">Add</button>"""
 stamp: str = "stamp %d %s" % (os.getpid(), os.environ.get("PASSWORD"))
 
 
@@ -29,6 +29,12 @@ def steps() -> Iterator[float]:
 def save(show: Callable[[float], object] = lambda _: None) -> None:
     for progress in steps():
         show(progress)
+        time.sleep(0.5)
+
+
+def progress() -> Iterator[str]:
+    for share in steps():
+        yield "%f\n" % share
         time.sleep(0.5)
 
 

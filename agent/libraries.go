@@ -78,6 +78,9 @@ func runFiles(files *library.Libraries) func(context.Context, scheduler.Job) (sc
 		if j.Action == fsm.ActionHTTP {
 			return nil, nil
 		}
+		if j.App != "" {
+			return files.BeginAppOutput(ctx, j.App)
+		}
 		run, err := files.BeginRun(ctx, library.RunConfig{
 			Task: j.Task, Fence: j.Fence, Writes: j.Files.Writes, Reads: j.Files.Reads, Earlier: j.Earlier, Dependent: j.Dependent,
 			Program: j.Action == fsm.ActionExec, Direct: j.Files.Direct, Patience: j.Patience,

@@ -127,6 +127,7 @@ func samples() []Command {
 		&PutExpiringLibrary{PutLibrary{Name: "data", Mode: ModeFolder, Copies: 2, Least: 1}, []string{"*.db"}, time.Hour},
 		&ExtendLease{OccurrenceID: id, Fence: 1, Node: "n", By: 2},
 		&RecordDeployment{Node: "n", App: "sales", Revision: 3, Result: DeploymentStarted},
+		&PublishApps{Publication{Files: 1}, []Refresh{hourlyRefresh("sales")}},
 		&ExpireFiles{Library: "data", Paths: []string{"a"}},
 		&PutOneWriterLibrary{PutLibrary{Name: "data", Mode: ModeFolder, Copies: 2, Least: 1}, []string{"*.db"}},
 		&PublishOpen{PublishFound{Node: "a", Library: 7}, []string{"shop.db"}},

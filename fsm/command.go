@@ -150,6 +150,7 @@ const (
 	KindRestartAgent    Kind = 152
 
 	KindRecordDeployment Kind = 156
+	KindPublishApps      Kind = 157
 
 	KindExtendLease Kind = 158
 
@@ -284,6 +285,7 @@ func kinds() map[Kind]info {
 		KindExpireFiles:        {"file.expire", levelHistory, ByLeader, "", func() Command { return new(ExpireFiles) }},
 
 		KindRecordDeployment: {"app.record", levelDeployments, ByAgent, "", func() Command { return new(RecordDeployment) }},
+		KindPublishApps:      {"app.publish", LevelRefresh, ByOperator, RoleAuthor, func() Command { return new(PublishApps) }},
 
 		KindExtendLease: {"occurrence.extend", levelLongLeases, ByAgent, "", func() Command { return new(ExtendLease) }},
 

@@ -21,12 +21,14 @@ func TestLevel15CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.failures("before")
 	direct := &PutWritingTask{Task: hourlyTask(), Writes: []string{WritesDirect}}
 	r.no(direct)
+	r.refreshes(false)
 
 	r.toLevel(15)
 
 	r.failures("after")
 	r.ok(direct)
 	r.no(&PutWritingTask{Task: hourlyTask(), Writes: []string{WritesDirect, "saved/*"}})
+	r.refreshes(true)
 	r.laterSettings(15)
 	r.snapshot("end.snapshot.gz")
 	if testkit.Updating() {

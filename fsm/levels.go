@@ -76,6 +76,7 @@ const (
 	LevelFailures     = 15 // the failures of tasks are recorded apart from their history
 	LevelOwnRoutes    = 15 // each door forwards its users to a shared engine itself
 	LevelDirectWrites = 15 // a task can be one more writer in writable libraries
+	LevelRefresh      = 15 // an app owns a task that runs its script
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

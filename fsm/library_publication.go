@@ -234,7 +234,7 @@ func (t *tx) checkPublication(l *Library, p Publication) (checkedPublication, *E
 func (t *tx) putPublication(p checkedPublication, by string, fence uint64) {
 	var edits []FileChange
 	for i := range p.changes {
-		if touch := t.putVersion(&p, &p.changes[i], by, fence); !touch {
+		if touch := t.putVersion(&p, &p.changes[i], by, fence); !touch && !t.isOutput(p.library, p.changes[i]) {
 			edits = append(edits, p.changes[i])
 		}
 	}
@@ -242,8 +242,9 @@ func (t *tx) putPublication(p checkedPublication, by string, fence uint64) {
 		t.del(tableStaged, part)
 	}
 	t.withoutChanges(func() { t.put(tableLibraries, p.library) })
-	p.changes = edits // A touch must not displace a deployment.
+	p.changes = edits // Neither a touch nor a script's output may displace a deployment.
 	t.recordDeployments(p, by)
+	t.restartRefreshes(p)
 }
 
 func (t *tx) checkDisks(l *Library, disks []uint64) *Error {

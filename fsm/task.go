@@ -320,6 +320,9 @@ func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
 	if err := checkTask(is); err != nil {
 		return err
 	}
+	if err := t.checkUnowned(is.Name); err != nil {
+		return err
+	}
 	old := get[*Task](t.txn, tableTasks, is.Name)
 	var m Meta
 	if old != nil {
@@ -338,6 +341,18 @@ func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
 			return refuse(CodeInvalid, "task %s sends secret %s, which there is not: usher secret set %s", is.Name, name, name)
 		}
 	}
+	t.storeTask(is, writes)
+	return nil
+}
+
+// storeTask writes a task that has passed validation.
+func (t *tx) storeTask(is *Task, writes []string) {
+	old := get[*Task](t.txn, tableTasks, is.Name)
+	var m Meta
+	if old != nil {
+		m = old.Meta
+	}
+
 	row := *is
 	row.Meta, row.By = t.changed(m), t.actor.String()
 	row.Triggers = slices.Clone(row.Triggers)
@@ -362,7 +377,6 @@ func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
 	t.put(tableTasks, &row)
 	t.putWrites(row.Name, writes)
 	t.updateContinuous(old, &row)
-	return nil
 }
 
 // met returns when each upstream task last succeeded, as recorded in the task's all-of trigger that has the same text as g. It returns
@@ -413,23 +427,30 @@ func (c *RemoveTask) apply(t *tx) *Error {
 	if err := match(c.If, old.Meta, "task "+c.Name); err != nil {
 		return err
 	}
+	if err := t.checkUnowned(c.Name); err != nil {
+		return err
+	}
 	if after := t.downstream(c.Name); len(after) > 0 {
 		return refuse(CodeState, "task %s: others wait for it: %s; change or remove them first",
 			c.Name, clip(strings.Join(after, ", "), 256))
 	}
+	t.deleteTask(old)
+	return nil
+}
+
+func (t *tx) deleteTask(old *Task) {
 	t.del(tableTasks, old)
-	if files := t.taskFiles(c.Name); files != nil {
+	if files := t.taskFiles(old.Name); files != nil {
 		t.del(tableTaskFiles, files)
 	}
-	if failures := get[*Failures](t.txn, tableFailures, c.Name); failures != nil {
+	if failures := get[*Failures](t.txn, tableFailures, old.Name); failures != nil {
 		t.del(tableFailures, failures)
 	}
-	for _, o := range openOf(t.txn, c.Name) {
+	for _, o := range openOf(t.txn, old.Name) {
 		if o.State != OccurrenceStarted {
 			t.end(o, OccurrenceSkipped, "the task was removed")
 		}
 	}
-	return nil
 }
 
 // PauseTask pauses or resumes a task. Runs that fall due during the pause are not made up later.

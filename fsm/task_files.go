@@ -7,6 +7,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/hashicorp/go-msgpack/v2/codec"
+
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -26,6 +28,18 @@ type TaskFiles struct {
 	Due       Stamp  // due time of the latest run that published files
 	Revision  uint64 // revision of that publication
 	Published []PublishedFiles
+
+	// From feature level 15:
+	App string // the app that owns the task; see Refresh
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (f *TaskFiles) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, f, "Published") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (f *TaskFiles) CodecDecodeSelf(d *codec.Decoder) {
+	type plain TaskFiles
+	d.MustDecode((*plain)(f))
 }
 
 // PublishedFiles is what a run published in one library.
@@ -246,8 +260,12 @@ func (c *PublishRun) apply(t *tx) *Error {
 		if err != nil {
 			return err
 		}
+		if row.Cancel != "" && t.isOutput(l, p.changes[0]) { // The app may have other code now, or be gone.
+			return refuse(CodeState, "task %s: the run was canceled, so its output is discarded", c.Task)
+		}
 		all = append(all, p)
 	}
+	t.reopenDeployment(viewOf(t.txn).RefreshedApp(c.Task))
 	published := make([]PublishedFiles, len(all))
 	for i, p := range all {
 		published[i] = PublishedFiles{Library: p.library.ID(), File: p.changes[0].Path, Files: len(p.changes), Disks: p.disks}

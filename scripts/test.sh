@@ -17,7 +17,7 @@ upgrade       ci   a rolling upgrade from the last release, and data that the fi
 smoke         ci   the demo and development agents as processes, which are killed and restarted
 deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
 systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, and apps with data
-pages         all  open pages in Chromium survive lost connections, lost agents and an upgrade, on three machines
+pages         all  open pages in Chromium survive lost connections, lost agents and an upgrade, and get fresh data, on three machines
 balancer      all  what users lose when nodes and servers fail, behind two nodes and behind two HAProxys
 printed       all  the commands of the README and of the guides, as printed, on three machines and a laptop
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
@@ -205,7 +205,10 @@ step_systemd() {
   with 'linux root namespaces debootstrap ip micromamba' ./scripts/e2e/appdata/run.sh
 }
 
-step_pages() { with 'linux root namespaces debootstrap ip micromamba chromium' ./scripts/e2e/pages/run.sh; }
+step_pages() {
+  with 'linux root namespaces debootstrap ip micromamba chromium' ./scripts/e2e/pages/run.sh
+  with 'linux root namespaces debootstrap ip micromamba chromium curl jq' ./scripts/e2e/refresh/run.sh
+}
 
 step_balancer() { with 'linux root namespaces debootstrap ip micromamba' ./scripts/e2e/balancer/run.sh; }
 

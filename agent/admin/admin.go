@@ -257,7 +257,10 @@ func New(cfg Config) *Server {
 			TaskPlaces: cfg.TaskPlaces, Output: cfg.Output, Files: cfg.Files, Seal: cfg.Seal,
 		}),
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
-		files.Routes(files.Deps{Files: cfg.Files, ScanApp: sessionDeps.ScanApp, Pauses: cfg.Pauses, DataLibrary: sessionDeps.DataLibrary}),
+		files.Routes(files.Deps{
+			Files: cfg.Files, ScanApp: sessionDeps.ScanApp, Pauses: cfg.Pauses, DataLibrary: sessionDeps.DataLibrary,
+			RefreshEngine: sessionDeps.RefreshEngine,
+		}),
 		access.Routes(accessDeps),
 		clusterfile.Routes(clusterfile.Deps{
 			Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask, CheckPorts: cfg.CheckPortsBetween,

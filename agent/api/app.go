@@ -21,6 +21,29 @@ type App struct {
 	Deployments []Deployment `json:"deployments"`        // newest first; a list has only the newest
 	Nodes       []AppNode    `json:"nodes"`
 	Missing     []Ref        `json:"missing,omitempty"` // nodes that did not respond
+
+	Refresh *AppRefresh `json:"refresh,omitempty"` // absent if the app has no script
+}
+
+// AppRefresh is the state of the script that refreshes an app's data. The time of data is when the script that wrote it began.
+type AppRefresh struct {
+	Task    string    `json:"task"`
+	Served  time.Time `json:"served,omitzero"` // the time of the oldest data that a node gives to new users; absent if none has any
+	Newest  time.Time `json:"newest,omitzero"` // the time of the latest output
+	Running bool      `json:"running"`         // a run is waiting or in progress
+	Paused  bool      `json:"paused"`
+	Next    time.Time `json:"next,omitzero"` // absent while it is paused
+
+	Last    *FinishedRun `json:"last,omitempty"`    // the latest run that has ended, unless it was skipped
+	Warning string       `json:"warning,omitempty"` // why users do not get the latest output, or the latest code has none
+}
+
+// FinishedRun is the result of a run.
+type FinishedRun struct {
+	ID    string    `json:"id"`
+	State string    `json:"state"`
+	Ended time.Time `json:"ended"`
+	Error string    `json:"error,omitempty"`
 }
 
 // Deployment is one change of an app's files.
@@ -45,6 +68,7 @@ type AppsEngine struct {
 
 	StandardKinds bool `json:"standard_kinds,omitempty"` // it is known to recognize no other apps than those of the built-in kinds
 	OwnHosts      bool `json:"own_hosts,omitempty"`      // it can serve an app at a host of its own, which earlier releases cannot
+	Refreshes     bool `json:"refreshes,omitempty"`      // it can run the scripts of apps, which earlier releases cannot
 
 	// Unclaimed names some of the apps in the engine's folder, as text, while the engine is closed and no app has been deployed.
 	Unclaimed string `json:"unclaimed,omitempty"`
@@ -60,6 +84,8 @@ type AppNode struct {
 	Bytes     int64  `json:"bytes"`
 
 	CPUPercent int `json:"cpu_percent,omitempty"` // the average over about 10 seconds; 100 is one core
+
+	Data time.Time `json:"data,omitzero"` // the time of the script's output that new users get
 
 	Running []AppVersion `json:"running,omitempty"` // newest first; engines of earlier releases do not report it
 }

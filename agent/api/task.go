@@ -66,6 +66,8 @@ type Task struct {
 	// Failed is set while the task needs attention, as the warning task_failed says. Last may be a later run with other values.
 	Failed *TaskFailures `json:"failed,omitempty"`
 
+	App string `json:"app,omitempty"` // the app whose script it runs; only a deployment can change or remove such a task
+
 	InheritedZone string `json:"inherited_zone,omitempty"` // the time zone that a program without one gets from the tasks in After
 
 	// Lists include the following fields only with the option LastRuns.

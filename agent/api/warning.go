@@ -114,6 +114,7 @@ const (
 	WarnEngineUnhealthy = "engine_unhealthy"
 	WarnDocumentFailed  = "document_failed"  // the newest version of a document cannot be served, or has crashed
 	WarnAppWrites       = "app_writes"       // an app writes files into its copy, and has not declared whether they must last
+	WarnAppStale        = "app_stale"        // users do not get the newest output of an app's script, or its newest code has none
 	WarnEngineSaturated = "engine_saturated" // an engine has been saturated for at least half a minute
 	WarnCAWaits         = "ca_waits"         // the replacement of the certificate authority waits for a node
 	WarnTaskImpossible  = "task_impossible"
@@ -176,6 +177,7 @@ func WarningCodes() []string {
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 		WarnLibraryEmptied, WarnLibraryOldInput, WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites, WarnTaskSkipped,
 		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed, WarnGrantReach, WarnPublicOnly, WarnSingleRoute,
+		WarnAppStale,
 	}
 }
 

@@ -26,6 +26,7 @@ type AppsReport struct {
 
 	StandardKinds bool `json:"standard_kinds,omitempty"` // see api.AppsEngine
 	OwnHosts      bool `json:"own_hosts,omitempty"`      // likewise
+	Refreshes     bool `json:"refreshes,omitempty"`      // likewise
 
 	Retiring string `json:"retiring,omitempty"` // after POST retire, the engine's version
 }

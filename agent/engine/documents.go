@@ -40,6 +40,8 @@ type ListedDocument struct {
 	Error       string `json:"error,omitempty"`   // why the newest version cannot be served, or has recently crashed
 
 	Discards bool `json:"discards,omitempty"` // from the engine for apps: the app writes files that it does not get back
+
+	Data time.Time `json:"data,omitzero"` // from that engine too: the time of the script's output in Version
 }
 
 // DocumentLog is the response to GET log.
@@ -83,8 +85,18 @@ func (l *DocumentList) Hash() uint64 {
 	if !slices.ContainsFunc(l.Documents, func(d ListedDocument) bool { return d.Discards }) {
 		return l.BaseHash()
 	}
+
+	// Earlier releases hash this type's name and fields. Data needs no part in the hash, because it changes only with Version.
+	type ListedDocument struct {
+		Key, Title, Description, Version, Error string
+		Discards                                bool
+	}
+	var all []ListedDocument
+	for _, d := range l.Documents {
+		all = append(all, ListedDocument{d.Key, d.Title, d.Description, d.Version, d.Error, d.Discards})
+	}
 	h := fnv.New64a()
-	fmt.Fprintf(h, "%#v", l.Documents)
+	fmt.Fprintf(h, "%#v", all)
 	return h.Sum64() | 1
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ushercluster/usher/agent/base/scrub"
 )
@@ -20,6 +21,13 @@ func TestParseDocumentListSortsShortensAndSkipsBadKeys(t *testing.T) {
 		if _, err := ParseDocumentList([]byte(bad)); err == nil {
 			t.Errorf("ParseDocumentList(%.20s) succeeded, want an error", bad)
 		}
+	}
+}
+
+func TestListHasTheHashThatEarlierReleasesCompute(t *testing.T) {
+	l := DocumentList{Documents: []ListedDocument{{Key: "a", Version: "v", Discards: true, Data: time.Unix(1e9, 0)}}}
+	if want := uint64(0x823ec323d491fc1b); l.Hash() != want {
+		t.Errorf("Hash = %#x, want %#x, or earlier releases reject the list", l.Hash(), want)
 	}
 }
 

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/glob"
@@ -41,6 +43,12 @@ type FileChanges interface {
 	Close(later bool) (note string)
 	// NeedsComplete reports whether the job would publish the file with this absolute path, and must not if it is cut short.
 	NeedsComplete(name string) bool
+}
+
+// OutputStore is the FileChanges of a job that runs an app's script.
+type OutputStore interface {
+	// Store reads the archive that Publish will publish. size is an estimate in bytes, and data is when the script began.
+	Store(archive io.Reader, size int64, data time.Time) error
 }
 
 // filesOf returns the files that a task's runs may change: those that the task declares, or else its document if that is in a

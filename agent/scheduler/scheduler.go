@@ -45,6 +45,9 @@ type Job struct {
 	Dependent bool              // another task has started the run
 	Patience  time.Duration     // how long it may wait for its files before the work begins
 
+	App    string      // the app whose script the job runs, or ""
+	Output OutputStore // with App: what Config.Files has returned
+
 	// Lease is when the lease ends. The job's context ends then too, unless this process hangs.
 	Lease *supervise.Deadline
 }

@@ -174,6 +174,7 @@ func (w *worker) newJob(v fsm.View, o *fsm.Occurrence, t *fsm.Task) *job {
 		j.Document, j.Timeout, j.Zone = t.Document, t.Timeout, ZoneOf(v, t)
 		j.Action, j.Call, j.Program, j.Values = t.Action, t.Call, t.Program, o.Values
 		j.Files, j.Earlier, j.Dependent = filesOf(v, t), earlierRuns(v, t), isDependent(o)
+		j.App = v.RefreshedApp(t.Name)
 		j.Patience = patienceOf(t, o, v.At())
 	}
 	j.log = w.log.With().Str(logs.Task, j.Task).Time(logs.Due, j.Due).Int(logs.Attempt, j.Attempt).Str(logs.Engine, j.Engine).Logger()
@@ -320,6 +321,7 @@ func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, p
 	if files == nil {
 		return j.work(ctx, endLease), false
 	}
+	j.Output, _ = files.(OutputStore)
 	out, published = j.publish(ctx, files, j.work(ctx, endLease), endLease)
 	if note := files.Close(errors.Is(context.Cause(ctx), errStopped)); note != "" {
 		out.Output = j.withNote(note, out.Output)

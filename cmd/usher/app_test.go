@@ -200,3 +200,40 @@ func TestDeploymentFollowsOnlyLinksInsideItsFolder(t *testing.T) {
 		}
 	}
 }
+
+func TestDeploymentShowsItsScriptAndFailsWithIt(t *testing.T) {
+	dir, f, server := filepath.Join(t.TempDir(), "sales"), newFixture(t), newFakeAPI(t)
+	testkit.OK(t, os.MkdirAll(filepath.Join(dir, "output"), 0o700))
+	for _, name := range []string{"app.R", "r.R", "output/local.csv"} {
+		commandtest.PutFile(t, filepath.Join(dir, name), "run()", 0o600)
+	}
+
+	const id = "refresh-sales@2026-01-01T00:00:00Z"
+	for _, c := range []struct {
+		cron, state string
+		code        int
+		want        []string
+	}{
+		{"0 5 * * *", "succeeded", 0, []string{"reading the table", "has started", "next refresh: paused, by task refresh-sales", "skipped, because"}},
+		{"0 5 * * *", "failed", 1, []string{"reading the table", "its script did not succeed: exit status 1; users keep the data of"}},
+		{"0 25 * * *", "", 1, []string{"usher-app.yaml: refresh: cron", "nothing was uploaded"}},
+	} {
+		commandtest.PutFile(t, filepath.Join(dir, "usher-app.yaml"), "refresh: {script: r.R, cron: "+c.cron+"}", 0o600)
+		server.fill()
+		server.on("POST /v1/apps/sales/deploy", api.PublishLine{Published: &api.Published{Files: 1, At: 812, Run: id}})
+		server.on("GET /v1/occurrences/"+id, api.Occurrence{ID: id, State: c.state, Attempt: 1, Error: "exit status 1"})
+		server.on("GET /v1/occurrences/"+id+"/output", api.Output{Text: "reading the table\n", Done: true})
+		server.on("GET /v1/apps/sales", api.App{
+			Name: "sales", Deployments: []api.Deployment{{Revision: 800}},
+			Refresh: &api.AppRefresh{Task: "refresh-sales", Paused: true, Served: commandtest.Ago(time.Hour)},
+		})
+
+		f.Vars["USHER_ADDRESS"] = server.URL
+		code, out, errs := f.Do("app", "deploy", dir)
+		for _, want := range c.want {
+			if code != c.code || !strings.Contains(out+errs, want) || strings.Contains(out, "reading the table") {
+				t.Errorf("got %d, %q and %q, want %d, %q, and the script's lines only on standard error", code, out, errs, c.code, want)
+			}
+		}
+	}
+}

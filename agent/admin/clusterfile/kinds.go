@@ -345,7 +345,9 @@ func taskOf(v fsm.View, t *fsm.Task) any {
 func taskNames(v fsm.View) []string {
 	specs := map[string]api.TaskSpec{}
 	for _, t := range v.Tasks() {
-		specs[t.Name] = taskspec.Of(t, nil)
+		if v.RefreshedApp(t.Name) == "" { // An app's task comes and goes with its deployments.
+			specs[t.Name] = taskspec.Of(t, nil)
+		}
 	}
 	return taskspec.InOrder(specs)
 }

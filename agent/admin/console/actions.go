@@ -17,7 +17,7 @@ func (v *request) actionLabels() map[string]string {
 		"certificate.renew": v.T("Renew certificate"), "cluster.rename": v.T("Rename cluster"),
 		"cluster.apply": v.T("Apply several changes"), "cluster.stage": v.T("Prepare several changes"),
 		"cluster.recover": v.T("Recover cluster"), "cluster.restore": v.T("Restore backup"), "cluster.drill": v.T("Start restore drill"),
-		"engine.set": v.T("Change engine"), "file.publish": v.T("Change files"),
+		"engine.set": v.T("Change engine"), "file.publish": v.T("Change files"), "app.publish": v.T("Deploy app with a script"),
 		"grant.put": v.T("Save grant"), "grant.remove": v.T("Remove grant"),
 		"join-token.create": v.T("Create join token"), "join-token.revoke": v.T("Revoke join token"),
 		"library.put": v.T("Save library"), "library.put-writer": v.T("Save library with one writer"),

@@ -57,7 +57,8 @@ func listApps(v *request) (*pageModel, error) {
 			state, address, {Text: v.AudienceText(a.OpenTo)}, {Text: v.When(last.At), More: v.Who(last.By)},
 		}})
 	}
-	return v.tables(&pageModel{Title: v.T("Apps"), Lead: v.T("Shiny, Streamlit and other apps that usher starts when a user opens them.")}, t), nil
+	page := &pageModel{Title: v.T("Apps"), Lead: v.T("Shiny, Streamlit and other apps that usher starts when a user opens them.")}
+	return v.tables(page, v.withRefreshes([]table{t}, l.Items...)...), nil
 }
 
 func isWebAddress(url string) bool {
@@ -88,6 +89,7 @@ func showApp(v *request) (*pageModel, error) {
 	}
 	v.calls.gathered = true
 	p := &appPage{tablesPage: tablesPage{v, []table{v.appAccess(a), v.appNodes(a), v.appVersions(a), v.appDeployments(a)}}, ShowsLog: v.May("author") || v.May("operator")}
+	p.Tables = v.withRefreshes(p.Tables, a)
 	s := &pageModel{Title: a.Name, Lead: a.URL, Up: &link{v.T("Apps"), at("apps")}, Parts: []string{"app-log", "tables"}, Data: p}
 	all := []button{{Name: v.T("Open app"), Href: a.URL, Page: true, Off: !isWebAddress(a.URL)}}
 	if p.ShowsLog {

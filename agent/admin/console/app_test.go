@@ -22,6 +22,10 @@ func testApp() fakeAPI {
 			{Number: 2, Revision: 90, At: ago(time.Hour), By: "local root", Result: "failed"},
 			{Number: 1, Revision: 80, At: ago(50 * time.Hour), Result: "started"},
 		},
+		Refresh: &api.AppRefresh{
+			Task: "refresh-shop", Served: ago(26 * time.Hour), Next: ago(-time.Hour), Warning: "users get the data of yesterday",
+			Last: &api.FinishedRun{State: "failed", Ended: ago(time.Hour), Error: "<r>.R failed: exit status 1"},
+		},
 		Nodes: []api.AppNode{
 			{
 				AppsEngine: api.AppsEngine{Node: ref("bi1"), Isolation: "files"}, Version: "0a1b2c3d", Processes: 1, Users: 2, Bytes: 1 << 27,

@@ -236,7 +236,7 @@ func findAll(v *request) (*pageModel, error) {
 		return row{Name: n.Name, Href: at("nodes", n.Name)}
 	}))
 	add(searchList(v, text, v.api.Tasks, table{Title: v.T("Tasks"), Of: v.T("Task")}, func(t api.Task) row {
-		return row{Name: t.Name, Href: at("tasks", t.Name), More: v.Does(t.TaskSpec)}
+		return row{Name: t.Name, Href: at("tasks", t.Name), More: v.Does(t)}
 	}))
 	add(searchList(v, text, v.api.Documents, table{Title: v.T("Documents"), Of: v.T("Document")}, func(d api.Document) row {
 		return row{Name: d.Key, Href: at("documents", d.Key)}

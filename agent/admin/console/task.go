@@ -107,7 +107,7 @@ func (p *taskPage) lead() string {
 	case o != nil && isFailure(o.State):
 		out = append(out, p.failed(*o), p.afterFailure())
 	default:
-		out = append(out, p.T("This task %s, %s.", p.Does(t.TaskSpec), cmp.Or(p.Starts(t.TaskSpec), p.T("when started manually"))))
+		out = append(out, p.T("This task %s, %s.", p.Does(t), cmp.Or(p.Starts(t.TaskSpec), p.T("when started manually"))))
 	}
 	if t.Paused {
 		out = append(out, p.T("The task is paused."))
@@ -176,6 +176,16 @@ func (p *taskPage) all() []button {
 		out = append(out, button{Name: p.T("Resume"), Href: at("tasks", name, "resume"), Needs: "scheduler"})
 	} else {
 		out = append(out, button{Name: p.T("Pause"), Href: at("tasks", name, "pause"), Needs: "scheduler"})
+	}
+
+	// Only a deployment changes an app's task, and the app's authors may do everything else.
+	if p.Task.App != "" {
+		for i := range out {
+			if p.May("author") {
+				out[i].Needs = "author"
+			}
+		}
+		return append(out, button{Name: p.T("Manage app"), Href: at("apps", p.Task.App), Page: true})
 	}
 	return append(out, button{Name: p.T("Edit"), Href: at("tasks", name, "edit"), Needs: "scheduler"},
 		button{Name: p.T("Delete"), Href: at("tasks", name, "delete"), Needs: "scheduler", Class: "danger"})

@@ -268,7 +268,7 @@ func (p *taskPage) Facts() []fact {
 			out = append(out, fact{name, value})
 		}
 	}
-	add(p.T("Action"), p.Does(t.TaskSpec))
+	add(p.T("Action"), p.Does(t))
 	add(p.T("Trigger"), cmp.Or(p.Starts(t.TaskSpec), p.T("manual")))
 	add(p.T("Time zone"), t.Zone)
 	add(p.T("Blackout windows"), strings.Join(t.NotWhile, "; "))

@@ -61,8 +61,10 @@ func tasks(v *request) (*pageModel, error) {
 }
 
 // Does returns a short description of a task's action.
-func (v *request) Does(t api.TaskSpec) string {
+func (v *request) Does(t api.Task) string {
 	switch {
+	case t.App != "":
+		return v.T("runs the script of app %s", t.App)
 	case t.HTTP != nil:
 		host := t.HTTP.URL
 		if u, err := url.Parse(t.HTTP.URL); err == nil && u.Host != "" {
@@ -196,7 +198,7 @@ func runDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	q := &dialog{
-		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("This task %s. Its schedule is not affected.", v.Does(t.TaskSpec))},
+		Title: v.T("Run %s now?", t.Name), Text: []string{v.T("This task %s. Its schedule is not affected.", v.Does(t))},
 		Fields:  append(v.valuesFor(t), v.nodesFor(t)...),
 		Command: runCommand(t), Do: v.T("Run now"), Back: at("tasks", t.Name),
 	}

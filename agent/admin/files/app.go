@@ -31,7 +31,7 @@ type appFolder struct {
 	view    fsm.View
 	library *fsm.Library
 	name    string
-	rows    []*fsm.File // including those of deleted files
+	rows    []*fsm.File // including those of deleted files, but not that of a script's output
 	newest  uint64      // the revision of the last change
 }
 
@@ -42,6 +42,9 @@ func folderIn(v fsm.View, library, name string) appFolder {
 		return f
 	}
 	for row := range v.FilesBelow(f.library.ID(), name+"/", "") {
+		if library == api.AppsLibrary && isOutput(row.Path) {
+			continue
+		}
 		if strings.HasPrefix(row.Path, name+"/") { // A folder with another capitalization is another app, with its own tokens.
 			f.rows, f.newest = append(f.rows, row), max(f.newest, row.Modified)
 		}
@@ -114,7 +117,7 @@ func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
 func (h *handlers) replaceCode(c *rest.Call, f appFolder, want []fsm.FileChange, always bool, report progressFunc) (api.Published, error) {
 	changes := f.changesTo(want)
 	if len(changes) == 0 && !always {
-		return api.Published{At: f.newest, Nodes: []api.Ref{}}, nil
+		return f.refreshAgain(c)
 	}
 	// If this is the first deployment to be recorded, a rollback must find the one before it. A conflict shows below.
 	if slices.ContainsFunc(f.rows, isPresent) {
@@ -123,7 +126,17 @@ func (h *handlers) replaceCode(c *rest.Call, f appFolder, want []fsm.FileChange,
 			return api.Published{}, err
 		}
 	}
-	out, err := h.publish(c, f.library, f.guarded(changes), report)
+
+	// A rollback brings its output along. That has no condition, because a run may publish at any time.
+	changes = f.guarded(changes)
+	if i := slices.IndexFunc(want, func(w fsm.FileChange) bool { return isOutput(w.Path) }); i >= 0 {
+		changes = append(changes, want[i])
+	}
+
+	out, err := h.publish(c, f.library, changes, report)
+	if err == nil {
+		out.Run = requestedRefresh(c.View, f.name, out.At)
+	}
 	// The conditions miss a change of other files by usher file put, and first deployments without a common file.
 	if err != nil && appFolderIn(c.Backend().View(), f.name).newest != f.newest && !c.ProblemOf(err).MaybeDone ||
 		err == nil && len(appFolderIn(c.View, f.name).changesTo(want)) > 0 {
@@ -164,7 +177,9 @@ func deployedFiles(c *rest.Call, f appFolder) (out []fsm.FileChange, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, change)
+		if !isOutput(change.Path) { // A downloaded app has it.
+			out = append(out, change)
+		}
 	}
 	return out, nil
 }
@@ -199,6 +214,9 @@ func changeTo(path string, x fsm.Version) fsm.FileChange {
 func (f appFolder) changesTo(want []fsm.FileChange) (out []fsm.FileChange) {
 	wanted := map[string]bool{}
 	for _, w := range want {
+		if f.library.Name == api.AppsLibrary && isOutput(w.Path) {
+			continue
+		}
 		wanted[w.Path] = true
 		if is, there := f.view.File(f.library.ID(), w.Path).Present(); !there || is.Content != w.Content || is.Executable != w.Executable {
 			out = append(out, w)

@@ -72,17 +72,26 @@ func (f appFolder) rollBackTo(number int) ([]fsm.FileChange, error) {
 		if err != nil {
 			return nil, err
 		}
-		return f.filesAt(d.Code)
+		return f.codeAt(d.Code)
 	}
 	if len(all) < 2 {
 		return f.previous()
 	}
 	for _, d := range all[1:] {
-		if want, err := f.filesAt(d.Code); d.Result != fsm.DeploymentFailed && (err != nil || len(f.changesTo(want)) > 0) {
+		if want, err := f.codeAt(d.Code); d.Result != fsm.DeploymentFailed && (err != nil || len(f.changesTo(want)) > 0) {
 			return want, err
 		}
 	}
-	return f.filesAt(all[1].Code)
+	return f.codeAt(all[1].Code)
+}
+
+// codeAt returns the files that a rollback to a deployment publishes.
+func (f appFolder) codeAt(at fsm.Checkpoint) ([]fsm.FileChange, error) {
+	code, err := f.filesAt(at)
+	if err != nil {
+		return nil, err
+	}
+	return f.withLastOutput(code, at.Revision), nil
 }
 
 // serving returns the files of the latest deployment that has not failed, or else the present ones.

@@ -31,6 +31,8 @@ type Deps struct {
 	// ScanApp makes the engines take an app's files as of a revision and, with drop, stop and forget its earlier versions. It returns the
 	// running nodes that have not done that yet.
 	ScanApp func(c *rest.Call, app string, revision uint64, drop bool) []api.Ref
+	// RefreshEngine returns the name of the engines that run the scripts of apps, or a problem if one of them cannot.
+	RefreshEngine func(*rest.Call) (string, error)
 }
 
 type handlers struct {
@@ -362,9 +364,12 @@ func CheckUnused(v fsm.View, name string) error {
 		files := v.TaskFiles(t.Name)
 		if v.Library(name) != nil && files != nil &&
 			slices.ContainsFunc(files.Writes, func(w string) bool { return strings.HasPrefix(w, name+"/") }) {
+			next := "remove the task first, or change its --writes"
+			if files.App != "" {
+				next = "remove app " + files.App + " first"
+			}
 			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
-				fmt.Sprintf("cannot remove library %s: task %s writes to it", name, t.Name),
-				"remove the task first, or change its --writes")
+				fmt.Sprintf("cannot remove library %s: task %s writes to it", name, t.Name), next)
 		}
 	}
 	return nil

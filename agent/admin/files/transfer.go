@@ -206,8 +206,15 @@ func (h *handlers) publishNow(c *rest.Call, row *fsm.Library, changes []fsm.File
 			return api.Published{}, err
 		}
 	}
+	refreshes, changes, err := h.planRefreshes(c, row, changes)
+	if err != nil {
+		return api.Published{}, err
+	}
 	commit := func(_ context.Context, p fsm.Publication) (fsm.Result, error) {
 		c.RestartTimeout() // Waiting for the replicas may have used up the timeout.
+		if len(refreshes) > 0 {
+			return c.Propose(&fsm.PublishApps{Publication: p, Refreshes: refreshes})
+		}
 		return c.Propose(&fsm.PublishFiles{Library: row.Name, Publication: p})
 	}
 	out, err := h.Files.Publish(c.Ctx, row.ID(), changes, commit, report)

@@ -28,6 +28,8 @@ import (
 //	file                LIBRARY/PATH matches      never                         never
 //	app                 all its files match       never                         never
 //
+// The task that runs an app's script is also in scope if the app is.
+//
 // So a token limited only by documents cannot access nodes, which also serve other documents. A token limited by tags cannot access
 // tasks that may run on any node.
 //
@@ -106,6 +108,8 @@ func (s *Scope) IncludesNode(tags []string) bool {
 func (s *Scope) IncludesTask(v fsm.View, t *fsm.Task) bool {
 	switch {
 	case s == nil:
+		return true
+	case t != nil && v.RefreshedApp(t.Name) != "" && s.IncludesApp(v.RefreshedApp(t.Name)):
 		return true
 		// A token that is limited to documents covers only reloads, because other tasks have no document.
 	case t == nil, len(s.Documents) > 0 && t.Action != fsm.ActionReload:
@@ -198,6 +202,11 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 		}
 		return NewProblem(http.StatusForbidden, api.CodeDenied, "only an admin may sign out another user", "use an admin token")
 	}
+	_, controls := controlledTask(cmd)
+	if who.Role == fsm.RoleAuthor && controls && !controlsOwnTask(v, who, cmd) {
+		return NewProblem(http.StatusForbidden, api.CodeDenied, "an author can control only the tasks that run the scripts of their apps",
+			"usher app show names an app's task; other tasks need the role "+string(fsm.KindOf(cmd).Role()))
+	}
 	s := who.Scope
 	if s == nil {
 		return nil
@@ -260,8 +269,35 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 		return nil
 	case *fsm.PublishFiles:
 		return checkFiles(s, c.Library, v.StagedChanges(c.ID))
+	case *fsm.PublishApps:
+		if i := slices.IndexFunc(c.Refreshes, func(r fsm.Refresh) bool { return !s.IncludesApp(r.App) }); i >= 0 {
+			return OutOfScope(s, "app "+excerpt.Of(c.Refreshes[i].App, 64))
+		}
+		return checkFiles(s, api.AppsLibrary, v.StagedChanges(c.ID))
 	}
 	return OutOfScope(s, fsm.KindOf(cmd).String())
+}
+
+// controlledTask returns the task that a command runs, cancels, pauses or resumes. ok is false for other commands.
+func controlledTask(cmd fsm.Command) (name string, ok bool) {
+	switch c := cmd.(type) {
+	case *fsm.RequestRun:
+		return c.Task, true
+	case *fsm.RequestRunAt:
+		return c.Task, true
+	case *fsm.CancelOccurrence:
+		return c.Task, true
+	case *fsm.PauseTask:
+		return c.Name, true
+	}
+	return "", false
+}
+
+// controlsOwnTask reports whether an author's command controls the script of one of their apps, for which they need no other role.
+func controlsOwnTask(v fsm.View, who Caller, cmd fsm.Command) bool {
+	task, _ := controlledTask(cmd)
+	app := v.RefreshedApp(task)
+	return who.Role == fsm.RoleAuthor && app != "" && who.Scope.IncludesApp(app)
 }
 
 // checkFiles returns a problem if one of the changes to a library is out of scope. A token that may delete a file may also keep its

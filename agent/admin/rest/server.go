@@ -247,7 +247,8 @@ func (c *Call) admit() error {
 	if c.Route.RoleFor != nil {
 		special = c.Route.RoleFor(c)
 	}
-	if needs := cmp.Or(special, c.Route.Role); !who.Role.Includes(needs) && !(c.Route.operators && who.Role == fsm.RoleOperator) {
+	isExcepted := c.Route.operators && who.Role == fsm.RoleOperator || c.Route.authors && who.Role == fsm.RoleAuthor
+	if needs := cmp.Or(special, c.Route.Role); !who.Role.Includes(needs) && !isExcepted {
 		return lacksRole(needs, who.Role)
 	}
 	if special != "" && who.Scope != nil {

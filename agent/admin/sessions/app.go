@@ -83,7 +83,7 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 		one := engineApps{Data: h.localDataLibrary(), AppsEngine: api.AppsEngine{
 			Node: rest.RefOf(v, c.Self()), Engine: e.Name(), Isolation: st.Report.Isolation.String(),
 			Rules:         rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
-			StandardKinds: st.Report.Apps.StandardKinds, OwnHosts: st.Report.Apps.OwnHosts,
+			StandardKinds: st.Report.Apps.StandardKinds, OwnHosts: st.Report.Apps.OwnHosts, Refreshes: st.Report.Apps.Refreshes,
 		}}
 		if owner := fsm.OwnerOf(v.Owners(), e.Name()); owner != nil && owner.Name == fsm.ClosedEngines && v.BeforeFirstApp(e.Name()) {
 			one.Unclaimed = excerpt.List(slices.Sorted(maps.Keys(appStates(st, ""))), 10, ", ")
@@ -114,7 +114,7 @@ func appStates(st engine.Status, only string) map[string]api.AppNode {
 	out := map[string]api.AppNode{}
 	for _, d := range st.Listing.Documents {
 		if only == "" || d.Key == only {
-			out[d.Key] = api.AppNode{Version: d.Version, Error: d.Error}
+			out[d.Key] = api.AppNode{Version: d.Version, Error: d.Error, Data: d.Data}
 		}
 	}
 	for _, d := range st.Report.Documents {
@@ -157,7 +157,7 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 			defer leave()
 		}
 	}
-	t, err := e.Try(ctx, engine.TrialRequest{Document: q.App, ID: q.Trial.ID, SecretsTag: secretsTag(v), Scan: q.Scan, Drop: q.Drop})
+	t, err := e.Try(ctx, engine.TrialRequest{Document: q.App, ID: q.Trial.ID, SecretsTag: engine.SecretsTag(v), Scan: q.Scan, Drop: q.Drop})
 	if err != nil {
 		return engine.Trial{State: api.TrialWaiting, Detail: err.Error()}
 	}
@@ -203,7 +203,9 @@ func (h *handlers) listApps(c *rest.Call, v fsm.View) (api.Apps, error) {
 	openTo := audiences(v)
 	for _, name := range rest.InScope(c.Caller.Scope, files.AppNames(v), c.Caller.Scope.IncludesApp) {
 		a := api.App{Name: name, Deployments: files.Deployments(v, name, 1)}
-		out.Items = append(out.Items, describeApp(v, a, engines.Items, urls, openTo))
+		a = describeApp(v, a, engines.Items, urls, openTo)
+		a.Refresh = refreshOf(v, a, c.Now())
+		out.Items = append(out.Items, a)
 	}
 	listed := slices.Clone(engines.Missing)
 	for _, e := range engines.Items {
@@ -280,7 +282,9 @@ func (h *handlers) showApp(c *rest.Call, v fsm.View) (api.App, error) {
 	}
 	engines := h.queryApps(c, v, appQuery{App: a.Name})
 	a.Missing = engines.Missing
-	return describeApp(v, a, engines.Items, h.applicationURLs(c, v), audiences(v)), nil
+	a = describeApp(v, a, engines.Items, h.applicationURLs(c, v), audiences(v))
+	a.Refresh = refreshOf(v, a, c.Now())
+	return a, nil
 }
 
 func (h *handlers) appLog(c *rest.Call, v fsm.View) (out api.List[api.DocumentLine], _ error) {
@@ -312,11 +316,30 @@ func (h *handlers) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Tria
 	if err != nil {
 		return out, err
 	}
-	engines := h.queryApps(c, v, appQuery{App: c.Request.PathValue("app"), Trial: &in})
-	out.Items = []api.Trial{}
+	out.Items = h.trials(c, v, c.Request.PathValue("app"), in)
+	// Engines start whatever their folder holds, so the results are this deployment's only if it is still the newest.
+	if v, err = readDeployed(c, in.Revision); err != nil || resultOf(out.Items) == "" {
+		return out, err
+	}
+	return out, files.RecordDeployment(c, v, fsm.RecordDeployment{
+		App: c.Request.PathValue("app"), Revision: in.Revision, Result: resultOf(out.Items),
+	})
+}
+
+// trials begins or queries the trials of an app's newest deployment on all nodes.
+func (h *handlers) trials(c *rest.Call, v fsm.View, app string, in api.TrialSpec) []api.Trial {
+	if v.AwaitsOutput(app) {
+		return trialsWithoutOutput(v, app, h.queryApps(c, v, appQuery{App: app}).Items)
+	}
+	if output, there := v.AppOutput(app).Present(); there { // The nodes must wait for that file too.
+		in.Revision = max(in.Revision, output.Revision)
+	}
+
+	engines := h.queryApps(c, v, appQuery{App: app, Trial: &in})
+	out := []api.Trial{}
 	for _, e := range engines.Items {
 		t := e.Trial
-		out.Items = append(out.Items, api.Trial{
+		out = append(out, api.Trial{
 			Node: e.Node, State: t.State, Version: t.Version, Detail: t.Detail, Output: t.Output, Warning: t.Warning, Written: t.Written,
 			OlderPages: t.OlderPages,
 		})
@@ -326,15 +349,9 @@ func (h *handlers) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Tria
 		if h.Overview.State(v).Alive(n.ID) {
 			t.State, t.Detail = api.TrialWaiting, "the node does not respond"
 		}
-		out.Items = append(out.Items, t)
+		out = append(out, t)
 	}
-	// Engines start whatever their folder holds, so the results are this deployment's only if it is still the newest.
-	if v, err = readDeployed(c, in.Revision); err != nil || resultOf(out.Items) == "" {
-		return out, err
-	}
-	return out, files.RecordDeployment(c, v, fsm.RecordDeployment{
-		App: c.Request.PathValue("app"), Revision: in.Revision, Result: resultOf(out.Items),
-	})
+	return out
 }
 
 // resultOf returns the result of a deployment, or "" if its trials do not show one yet.

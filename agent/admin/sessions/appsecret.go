@@ -2,7 +2,6 @@ package sessions
 
 import (
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"net/http"
 	"strings"
@@ -75,20 +74,6 @@ func removeAppSecret(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	return api.Nothing{}, err
 }
 
-// secretsTag returns a value that changes with the secrets and the own hosts of apps, and reveals nothing about them.
-func secretsTag(v fsm.View) string {
-	h := sha256.New()
-	for _, s := range v.Secrets(fsm.AppSecrets) {
-		fmt.Fprintln(h, s.Name, s.Modified)
-	}
-	for _, a := range v.Applications() {
-		if hosts := a.DocumentHosts(); hosts != nil {
-			fmt.Fprintln(h, a.Engines, hosts)
-		}
-	}
-	return fmt.Sprintf("%.8x", h.Sum(nil))
-}
-
 // Courier keeps this node's engines for apps supplied with the apps' secrets. All fields are required.
 type Courier struct {
 	Backend rest.Backend
@@ -110,7 +95,7 @@ func (d Courier) Run(ctx context.Context) error {
 			if v.Cluster() == nil || !servesApps(v, d.Backend.ID(), st) {
 				continue
 			}
-			if authenticated[e] = was[e]; was[e] && st.Report.Apps.SecretsTag == secretsTag(v) {
+			if authenticated[e] = was[e]; was[e] && st.Report.Apps.SecretsTag == engine.SecretsTag(v) {
 				continue
 			}
 			var err error
@@ -123,7 +108,7 @@ func (d Courier) Run(ctx context.Context) error {
 }
 
 func (d Courier) deliver(ctx context.Context, v fsm.View, e *engine.Engine) (authenticated bool, _ error) {
-	out := engine.Secrets{Tag: secretsTag(v), Apps: map[string]engine.AppSecrets{}, Hosts: ownHosts(fsm.OwnerOf(v.Owners(), e.Name()))}
+	out := engine.Secrets{Tag: engine.SecretsTag(v), Apps: map[string]engine.AppSecrets{}, Hosts: ownHosts(fsm.OwnerOf(v.Owners(), e.Name()))}
 	for _, s := range v.Secrets(fsm.AppSecrets) {
 		app, variable, _ := strings.Cut(strings.TrimPrefix(s.Name, fsm.AppSecrets), "/")
 		if out.Apps[app].Variables == nil {

@@ -181,6 +181,7 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 				about := api.WarningObject{Kind: "document", Name: key}
 				out = append(out, overview.NewWarning(api.WarnDocumentFailed, about, text, "see its output with usher document log"))
 			}
+			out = append(out, staleWarning(s, key, d)...)
 			if d.DiscardsOn != "" {
 				text := fmt.Sprintf("app %s has written files or bookmarks that are not replicated; node %s keeps the files for a week",
 					d.Name, rest.RefOf(s.View, d.DiscardsOn).Name)

@@ -231,6 +231,9 @@ func (h *handlers) showOutput(c *rest.Call) (api.Output, error) {
 		return api.Output{}, err
 	}
 	o := v.Occurrence(id)
+	if err := checkScriptOutput(c.Caller, v, o); err != nil {
+		return api.Output{}, err
+	}
 	number, node, fence := o.Attempt, o.Node, o.Fence
 	if wanted, err := c.IntParam("attempt", 100); err != nil {
 		return api.Output{}, err
@@ -257,6 +260,22 @@ func (h *handlers) showOutput(c *rest.Call) (api.Output, error) {
 	out.Node, out.Text, out.From, out.Next = rest.RefOf(v, node), strings.ToValidUTF8(string(page.Text), "\uFFFD"), page.From, page.Next
 	out.Done = (page.Done || out.Partial) && (o.State.Terminal() || number != o.Attempt)
 	return out, nil
+}
+
+// checkScriptOutput protects what an app's script has printed like the app's log.
+func checkScriptOutput(who rest.Caller, v fsm.View, o *fsm.Occurrence) error {
+	app, hasPrefix := strings.CutPrefix(o.Task, fsm.RefreshPrefix)
+	mayBeRemovedScript := hasPrefix && v.Task(o.Task) == nil && o.Engine != "" // The history outlasts the task.
+	if v.RefreshedApp(o.Task) == "" && !mayBeRemovedScript {
+		return nil
+	}
+
+	hasRole := who.Role.Includes(fsm.RoleAuthor) || who.Role == fsm.RoleOperator
+	if hasRole && who.Scope.IncludesApp(app) {
+		return nil
+	}
+	return rest.NewProblem(http.StatusForbidden, api.CodeDenied, "only the app's authors and operators can read the output of its script",
+		"use a token from usher token create NAME --app "+shellWord(app))
 }
 
 // outputOn reads what an attempt printed on a node. Output that is no longer kept reads as empty.

@@ -4,6 +4,7 @@ package locale
 func germanApps() map[string]string {
 	return map[string]string{
 		"Starting %s":        "%s wird gestartet",
+		"%s has no data yet": "%s hat noch keine Daten",
 		"%s is busy":         "%s ist beschäftigt",
 		"%s could not start": "%s konnte nicht gestartet werden",
 		"%s has stopped":     "%s wurde beendet",

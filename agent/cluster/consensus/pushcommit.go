@@ -65,7 +65,7 @@ func isUrgent(cmd fsm.Command) bool {
 		*fsm.SignOutUser, *fsm.EndPass, *fsm.LogOut, *fsm.CreateUserToken, *fsm.RevokeUserToken, *fsm.ChangePassword,
 		*fsm.PutProvider, *fsm.UnsetSetting, *fsm.ImportSettings,
 		*fsm.PutGrant, *fsm.RemoveGrant, *fsm.PutUser, *fsm.RemoveUser, *fsm.RemoveProvider, *fsm.CommitTransaction,
-		*fsm.StageFiles, *fsm.PublishFiles, *fsm.PublishFound, *fsm.PublishRun, *fsm.PublishOpen, *fsm.HandOverHome:
+		*fsm.StageFiles, *fsm.PublishFiles, *fsm.PublishApps, *fsm.PublishFound, *fsm.PublishRun, *fsm.PublishOpen, *fsm.HandOverHome:
 		return true
 	case *fsm.SetSetting:
 		return strings.HasPrefix(c.Key, "sign_in.")

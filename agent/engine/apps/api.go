@@ -24,8 +24,11 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// apiCall handles a call of the engine API. It returns the response's body, an engine.Problem, or nil for status 204.
+// apiCall handles a call of the engine API. It returns the response's body, an engine.Problem, a streamedBody, or nil for status 204.
 type apiCall func(*http.Request) any
+
+// streamedBody writes a response itself.
+type streamedBody func(http.ResponseWriter)
 
 func (s *Server) routes() http.Handler {
 	const prefix = engine.DefaultPrefix
@@ -43,6 +46,7 @@ func (s *Server) routes() http.Handler {
 		"POST " + prefix + "start":        s.appCall(s.postStart),
 		"POST " + prefix + "repair":       s.appCall(s.postRepair),
 		"POST " + prefix + "trial":        s.postTrial,
+		"POST " + prefix + "refresh":      s.postRefresh,
 		"POST " + prefix + "exit":         s.postExit,
 		"POST " + prefix + "retire":       s.postRetire,
 		"PUT " + prefix + "secrets":       s.putSecrets,
@@ -113,6 +117,9 @@ func respond(w http.ResponseWriter, body any) {
 	case nil:
 		w.WriteHeader(http.StatusNoContent)
 		return
+	case streamedBody:
+		body(w)
+		return
 	case engine.Problem:
 		w.Header().Set("Content-Type", "application/problem+json")
 		w.WriteHeader(body.Status)
@@ -149,6 +156,7 @@ func (s *Server) getLoad(*http.Request) any {
 	defer s.mu.Unlock()
 	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag, DataFolder: s.dataDir()}
 	r.Apps.StandardKinds, r.Apps.OwnHosts = !s.o.Config.recognizesMore, true
+	r.Apps.Refreshes = true
 	if s.retiring {
 		r.Apps.Retiring = s.o.Version
 	}
@@ -194,6 +202,13 @@ func (s *Server) documents() engine.DocumentList {
 			d.Title, d.Description, d.Version = oneLine(v.Title, maxText), oneLine(v.Description, maxText), v.id
 			d.Error = cmp.Or(d.Error, a.newest().failure, a.crashReport(time.Now()))
 			d.Discards = a.wrote && (a.newest().Data == nil || *a.newest().Data) // With data: true, they are from before that line.
+		}
+		if v := a.serving(); v != nil {
+			d.Data = v.output.Began
+		}
+		if v := a.awaiting; v != nil {
+			d.Title = cmp.Or(d.Title, oneLine(v.Title, maxText))
+			d.Error = cmp.Or(d.Error, v.failure)
 		}
 		if a.hasFolder && a.cannotStart(time.Now()) {
 			d.Version = ""

@@ -46,6 +46,8 @@ type app struct {
 	log  appLog
 
 	versions []*version // oldest first; those before the last one that started are dropped
+	awaiting *version   // the newest code, while it lacks the output of its script; see receive
+	script   *process   // the run of that script, if there is one
 	problem  string     // why the folder's content is not the newest version
 	files    []file     // what the last scan has found in the folder
 	updating bool       // the folder has changed, and has not been copied yet

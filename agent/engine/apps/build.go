@@ -32,7 +32,7 @@ const (
 func (s *Server) adjustBuilds(usage map[int]meter.Usage, now time.Time) {
 	for _, k := range s.packages {
 		a, v, limit := k.app, k.version(), s.o.Config.Packages.Memory
-		newest := v != nil && v == a.newest()
+		newest := v != nil && v == a.latest()
 		switch {
 		case k.stop == nil:
 			if newest && v.unbuilt() && !now.Before(v.retryAt) {
@@ -58,10 +58,11 @@ func (s *Server) holdPackages(v *version) (release func()) {
 // awaitPackages returns once the packages of a process's version are installed, or the process has been ended.
 func (s *Server) awaitPackages(ctx context.Context, p *process, out *output) error {
 	k := p.version.packages
+	if p.version.static {
+		return nil
+	}
 	if k == nil {
-		if lock, _ := s.o.Config.lockFile(p.version); lock != "" {
-			out.note("this node ignores " + lock + ", because its file for apps lacks build: true")
-		}
+		s.noteIgnoredLock(p.version, out)
 		return nil
 	}
 	current, err := s.interpreterVersion(ctx, k)
@@ -78,6 +79,12 @@ func (s *Server) awaitPackages(ctx context.Context, p *process, out *output) err
 	}
 	_ = os.Chtimes(k.dir+completeSuffix, time.Time{}, time.Now()) // It only tells sweepPackages which environment was used last.
 	return nil
+}
+
+func (s *Server) noteIgnoredLock(v *version, out *output) {
+	if lock, _ := s.o.Config.lockFile(v); lock != "" {
+		out.note("this node ignores " + lock + ", because its file for apps lacks build: true")
+	}
 }
 
 // interpreterVersion returns the first two numbers of the interpreter's version. Packages keep working if only the third one changes.
@@ -149,8 +156,9 @@ func (b *build) run(ctx context.Context) {
 
 // finished records a build's result in the versions that need it, and ends the processes that have waited for it in vain.
 func (k *packages) finished(err error, took time.Duration, now time.Time) {
-	for _, v := range k.app.versions {
-		if v.packages != k {
+	k.failure = err
+	for _, v := range k.app.allVersions() {
+		if v.packages != k || v.static {
 			continue
 		}
 		failures := v.failures

@@ -50,8 +50,11 @@ func readIn(folder fs.FS, name string) ([]byte, error) {
 // CheckSettings returns an error if no node would accept the usher-app.yaml in an app's folder. It accepts any kind and environment,
 // because a node's file may define them.
 func CheckSettings(folder fs.FS) error {
-	_, err := settingsIn(folder)
-	return err
+	s, err := settingsIn(folder)
+	if err != nil {
+		return err
+	}
+	return s.checkScript(isFileIn(folder))
 }
 
 // readSettings returns the text of an app's usher-app.yaml, which is empty if there is none.
@@ -77,6 +80,10 @@ func settingsIn(folder fs.FS) (s settings, _ error) {
 	if err != nil {
 		return s, err
 	}
+	return parseForAnyNode(text)
+}
+
+func parseForAnyNode(text []byte) (s settings, err error) {
 	c := &Config{Defaults: limits{UsersPerProcess: 1, MaxProcesses: 256}}
 	s, _ = c.parseSettings(text) // This only finds the names. The second call reports any error.
 	c.Kinds, c.Environments = map[string]kind{s.Kind: {}}, map[string]environment{s.Environment: {}}

@@ -67,6 +67,9 @@ type settings struct {
 	CheckSession *bool `json:"check_session"` // nil means true, unless the app has data
 	Resume       *bool `json:"resume"`        // nil means true
 
+	Refresh *Refresh `json:"refresh"` // nil if the app has no script
+
+	output      origin   // zero unless the folder has the script's output
 	directories []string // see Record
 	static      bool     // the engine serves the files itself
 	lowered     string   // the values that the node's ceilings have changed
@@ -155,7 +158,7 @@ func ParseConfig(text []byte) (*Config, error) {
 		UsersPerProcess: automatic, MaxProcesses: 8, Memory: 2 << 30,
 		IdleTimeout: duration(15 * time.Minute), StartTimeout: duration(2 * time.Minute),
 	}}
-	c.Ports, c.Ceilings = ports{23000, 23999}, ceilings{Memory: math.MaxInt64, MaxProcesses: 256, Keep: 256}
+	c.Ports, c.Ceilings = ports{23000, 23999}, ceilings{Memory: math.MaxInt64, MaxProcesses: 256, Keep: 256, Output: defaultOutput}
 	c.Packages = buildOptions{Timeout: duration(30 * time.Minute), Disk: 10 << 30, Memory: 4 << 30}
 	if err := decode(text, c, "engine"); err != nil {
 		return nil, err
@@ -219,6 +222,9 @@ func (c *Config) parseSettings(text []byte) (settings, error) {
 	if _, err := glob.ParsePatterns(s.ReadOnly); err != nil {
 		return s, fmt.Errorf("read_only: %w", err)
 	}
+	if err := s.checkRefresh(); err != nil {
+		return s, err
+	}
 	if s.keepsData() {
 		s.MaxProcesses = 1
 	}
@@ -240,6 +246,12 @@ func (c *Config) inspect(dir string) (s settings, err error) {
 	if s, err = c.parseSettings(text); err != nil {
 		return s, fmt.Errorf("%s: %w", settingsFile, err)
 	}
+	if err := s.checkScript(isFileIn(folder)); err != nil {
+		return s, err
+	}
+	if s.Refresh != nil {
+		s.output = readOrigin(folder)
+	}
 	files, _ := fs.Glob(folder, "*") // the pattern is valid
 	r := readRecord(folder)
 	s.directories = r.Directories
@@ -260,6 +272,9 @@ var errUnidentified = errors.New("no app found")
 
 // identify completes s with the kind and main file that the names of a folder's top-level files and the node's kinds give it.
 func (c *Config) identify(folder fs.FS, files []string, s settings) (settings, error) {
+	if s.Refresh != nil && s.Kind == "static" && len(c.Kinds[s.Kind].Command) == 0 {
+		return s.asReport(), nil
+	}
 	script := cmp.Or(s.File, "app.py")
 	source, err := readIn(folder, filepath.ToSlash(filepath.Clean(script)))
 	if errors.Is(err, fs.ErrNotExist) {

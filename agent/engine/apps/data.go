@@ -25,7 +25,7 @@ func (s settings) keepsData() bool { return s.Data != nil && *s.Data && !s.stati
 // DeclaredData reports whether the text of a usher-app.yaml has data: true, and whether it has that key at all.
 func DeclaredData(text []byte) (keeps, says bool) {
 	var s settings
-	valid := decode(text, &s, "app") == nil
+	valid := decode(text, &s, "app") == nil && s.checkRefresh() == nil
 	return valid && s.keepsData(), !valid || s.Data != nil // No engine runs an invalid version.
 }
 

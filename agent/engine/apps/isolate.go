@@ -45,6 +45,9 @@ func (c *Config) checkIsolation() error {
 	if c.Ceilings.MaxProcesses < 1 || c.Ceilings.Keep < 0 {
 		return errors.New("ceilings.max_processes must be at least 1, and ceilings.keep at least 0")
 	}
+	if c.Ceilings.Output > maxOutput {
+		return fmt.Errorf("ceilings.output must be at most %dGiB", maxOutput>>30)
+	}
 	for _, pattern := range names(c.Access) {
 		if _, err := path.Match(pattern, ""); err != nil {
 			return fmt.Errorf("access: %.64q is not an app's name or a pattern such as sales-*", pattern)
@@ -262,6 +265,7 @@ type ceilings struct {
 	Memory       size `json:"memory"`
 	MaxProcesses int  `json:"max_processes"`
 	Keep         int  `json:"keep"`
+	Output       size `json:"output"` // of one run of a script
 }
 
 // apply lowers an app's settings. It does not reject them, because a new ceiling would then stop apps that are in use.

@@ -61,6 +61,8 @@ type output struct {
 	process int
 	secrets []string // to hide; set before the process starts
 
+	forward func(line string) // if set, it gets the lines instead of log
+
 	mu       sync.Mutex
 	partial  []byte
 	previous byte
@@ -95,12 +97,20 @@ func (o *output) endLine() {
 	if text == "" || strings.Contains(text, "GET "+engine.DefaultPrefix) {
 		return
 	}
-	o.log.add(fmt.Sprintf("[%d] %s", o.process, text))
+	o.add(text)
+}
+
+func (o *output) add(line string) {
+	if o.forward != nil {
+		o.forward(line)
+		return
+	}
+	o.log.add(fmt.Sprintf("[%d] %s", o.process, line))
 }
 
 // note adds a line from the engine.
 func (o *output) note(text string) {
-	o.log.add(fmt.Sprintf("[%d] usher: %s", o.process, hideSecrets(text, o.secrets, false)))
+	o.add("usher: " + hideSecrets(text, o.secrets, false))
 }
 
 // flush adds a last line that has no line break.

@@ -57,34 +57,46 @@ type packages struct {
 	builtFor string      // the interpreter's version; empty if the environment is not complete
 	stop     func(error) // cancels the build; nil if none is running
 	pid      int         // of the build's current step
+	failure  error       // of the last build
 	users    int         // processes, including those that are stopping
 }
 
-// unbuilt reports whether a process of the version would have to wait for its packages.
-func (v *version) unbuilt() bool { return v.packages != nil && v.packages.builtFor == "" }
+// unbuilt reports whether a process of the version would have to wait for its packages. Only the script of a report needs them.
+func (v *version) unbuilt() bool { return v.packages != nil && !v.static && v.packages.builtFor == "" }
 
 // lockFile returns the file from which a version's packages are installed, and the interpreter to use. lock is empty if there is none.
 func (c *Config) lockFile(v *version) (lock, interpreter string) {
-	command := c.Kinds[v.Kind].Command
-	if len(command) == 0 {
+	k := c.programKind(v)
+	if len(k.Command) == 0 {
 		return "", ""
 	}
-	locks, dir := []string{uvLock, requirementsFile}, c.Environments[v.Environment].Path
-	interpreter = c.command(&process{app: &app{}, version: v}, nil).Args[0]
-	switch word := strings.TrimSuffix(filepath.Base(command[0]), ".exe"); {
-	case word == "Rscript":
+	locks := []string{uvLock, requirementsFile}
+	if k.isInR() {
 		locks = []string{renvLock}
-	case word == "R":
-		locks, interpreter = []string{renvLock}, filepath.Join(dir, "Rscript")
-	case !strings.HasPrefix(word, "python"): // The command may be a script of one of the packages, such as gunicorn.
-		interpreter = filepath.Join(dir, standardKinds()["streamlit"].Command[0])
 	}
 	for _, name := range locks {
 		if info, err := os.Stat(filepath.Join(v.dir, name)); err == nil && !info.IsDir() {
-			return name, interpreter
+			return name, c.interpreterOf(v)
 		}
 	}
 	return "", ""
+}
+
+// program returns the name of the program that a kind's command runs.
+func (k kind) program() string { return strings.TrimSuffix(filepath.Base(k.Command[0]), ".exe") }
+
+func (k kind) isInR() bool { return k.program() == "Rscript" || k.program() == "R" }
+
+// interpreterOf returns the Rscript or the Python of a version that runs a program.
+func (c *Config) interpreterOf(v *version) string {
+	dir := c.Environments[v.Environment].Path
+	switch program := c.programKind(v).program(); {
+	case program == "R":
+		return filepath.Join(dir, "Rscript")
+	case program != "Rscript" && !strings.HasPrefix(program, "python"): // It may be a script of one of the packages, such as gunicorn.
+		return filepath.Join(dir, standardKinds()["streamlit"].Command[0])
+	}
+	return c.command(&process{app: &app{}, version: v}, nil).Args[0]
 }
 
 // These find the paths that a lock file names, such as "-r base.txt" or a wheel. A word that is no path matches no file.
@@ -197,7 +209,7 @@ func (c *scanner) sweepPackages() {
 
 // version returns the app's newest version that has these packages, or nil. The caller holds the lock.
 func (k *packages) version() *version {
-	for _, v := range slices.Backward(k.app.versions) {
+	for _, v := range slices.Backward(k.app.allVersions()) {
 		if v.packages == k {
 			return v
 		}

@@ -41,10 +41,12 @@ func writePage(w http.ResponseWriter, v *visit, why error) {
 		if v.Referer() != "" {
 			text += " " + l.T("If a link in an app led here, your administrator can deploy that app with --own-host.")
 		}
-	case errors.Is(why, errStarting), errors.Is(why, errBusy):
+	case errors.Is(why, errStarting), errors.Is(why, errBusy), errors.Is(why, errNoOutput):
 		status, text, foot = http.StatusServiceUnavailable, l.T("The app will open as soon as it is ready."), reloadHTML
 		if heading = l.T("Starting %s", v.title); errors.Is(why, errBusy) {
 			heading = l.T("%s is busy", v.title)
+		} else if errors.Is(why, errNoOutput) {
+			heading = l.T("%s has no data yet", v.title)
 		}
 		h.Set("Retry-After", "1")
 		h.Set("X-Usher-Waiting", "1") // The door must not take this status for a failure of the engine.

@@ -298,7 +298,7 @@ func (s *Server) giveData(p *process, cmd *exec.Cmd) {
 // command returns the arguments and variables of a process.
 func (c *Config) command(p *process, inherited []string) *exec.Cmd {
 	v := p.version
-	k, e := c.Kinds[v.Kind], c.Environments[v.Environment]
+	k, e := c.programKind(v), c.Environments[v.Environment]
 	_, port, _ := net.SplitHostPort(p.addr)
 	fill := strings.NewReplacer("{port}", port, "{file}", v.File, "{app}", p.app.name, "{prefix}", c.prefixOf(p))
 	// Later variables override earlier ones. Unless it is disabled, renv would download itself at every start.
@@ -409,6 +409,9 @@ func (s *Server) maintain() {
 		var pids []int
 		s.locked(func() {
 			for _, a := range s.apps {
+				if a.script != nil && a.script.pid != 0 {
+					pids = append(pids, a.script.pid)
+				}
 				for _, p := range a.launched {
 					if p.pid != 0 {
 						pids = append(pids, p.pid)
@@ -431,6 +434,7 @@ func (s *Server) maintain() {
 			seconds := 0.0
 			s.room = spareBytes(free, total, s.load, s.apps)
 			for _, a := range s.apps {
+				a.limitScript(usage)
 				used := a.account(usage, now)
 				seconds += used
 				a.cores += (used/max(now.Sub(before), time.Millisecond).Seconds() - a.cores) / 10

@@ -317,6 +317,8 @@ func (s *Server) assign(a *app, u *session, now time.Time) error {
 		return errNoApp
 	case a.updating:
 		return errStarting
+	case a.awaiting != nil && len(a.versions) == 0:
+		return errNoOutput
 	default:
 		return errNoStart
 	}

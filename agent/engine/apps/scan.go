@@ -68,7 +68,7 @@ func newScanner(s *Server) *scanner {
 		if set, err := s.o.Config.inspect(dir); err == nil {
 			if a, v := c.app(parts[2]), (&version{id: parts[1], dir: dir, settings: set}); c.findPackages(a, v) == nil {
 				v.recallSession(len(a.versions) > 0)
-				a.add(v)
+				a.receive(v)
 			}
 		}
 	}
@@ -80,8 +80,7 @@ func newScanner(s *Server) *scanner {
 
 // intact reports whether a stored version still has its ID. Copies are not synced, so a power failure can damage them.
 func intact(dir, id string) bool {
-	files, _ := listFiles(dir) // An error needs no handling, because an incomplete list gives a different ID.
-	now, _ := copyFiles("", dir, files)
+	now, _ := idOf(dir) // After an error, it is empty.
 	return now == id
 }
 
@@ -166,6 +165,7 @@ func (c *scanner) scan() {
 		c.locked(func() {
 			if a := c.apps[name]; a != nil {
 				a.removed, a.updating, a.versions = true, false, nil
+				a.awaiting = nil
 				a.outdate(0)
 			}
 		})
@@ -196,6 +196,13 @@ func (c *scanner) examine(name string) bool {
 	var a *app
 	c.locked(func() { a = c.app(name) })
 	f := c.folders[name]
+
+	// New output need not settle, because the library replaces that one file atomically.
+	if f != nil && f.copied && !sameFiles(f.files, files) && sameFiles(withoutArchive(f.files), withoutArchive(files)) {
+		f = &folder{files: files}
+		c.folders[name] = f
+	}
+
 	switch {
 	case f == nil || !sameFiles(f.files, files):
 		c.folders[name], err = &folder{files: files, due: time.Now().Add(settleTime)}, errChanged
@@ -239,7 +246,7 @@ func (c *scanner) deploy(a *app, f *folder) error {
 	}
 	from, temp := filepath.Join(c.o.Dir, a.name), filepath.Join(c.o.StateDir, versionsDir, "incoming")
 	c.remove(temp)
-	id, err := copyFiles(temp, from, f.files)
+	id, err := c.copyWithOutput(a, temp, from, f.files)
 	if after, _ := listFiles(from); !sameFiles(f.files, after) {
 		return errChanged
 	}
@@ -247,7 +254,7 @@ func (c *scanner) deploy(a *app, f *folder) error {
 		return fmt.Errorf("copy the app: %w", err)
 	}
 	set, err := c.o.Config.inspect(temp)
-	c.locked(func() { f.copied = err != nil || len(a.versions) > 0 && a.newest().id == id })
+	c.locked(func() { f.copied = err != nil || a.isCurrent(id) })
 	if f.copied {
 		return err
 	}
@@ -260,7 +267,7 @@ func (c *scanner) deploy(a *app, f *folder) error {
 		return err
 	}
 	f.copied = true
-	c.locked(func() { a.add(v) })
+	c.locked(func() { a.receive(v) })
 	return nil
 }
 
@@ -270,7 +277,7 @@ func (c *scanner) sweep() {
 	needed := map[string]bool{}
 	c.locked(func() {
 		for _, a := range c.apps {
-			for _, v := range a.versions {
+			for _, v := range a.allVersions() {
 				needed[v.dir], needed[v.dir+failedSuffix] = true, true
 			}
 			for _, p := range a.processes {

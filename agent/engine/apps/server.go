@@ -38,7 +38,8 @@ type Options struct {
 	Exit        func()       // begins to end the process; nil if nothing would start it again
 	CheckConfig func() error // reads the node's file again; required with Exit
 
-	system system // nil for this machine
+	Simulation *Simulation // nil for this machine
+	system     system      // likewise, for the tests of this package
 }
 
 // Server is an http.Handler that serves the apps and the engine API.
@@ -100,7 +101,9 @@ func StoredFolders(stateDir string) (dirs []string) {
 
 // Open starts a server. The caller must close it.
 func Open(o Options) (*Server, error) {
-	if o.system == nil {
+	if o.Simulation != nil {
+		o.system = o.Simulation
+	} else if o.system == nil {
 		o.system = &localSystem{}
 	}
 	s := &Server{

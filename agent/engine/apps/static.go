@@ -16,7 +16,7 @@ import (
 
 // runStatic is the life of a static app's process.
 func (s *Server) runStatic(ctx context.Context, p *process) error {
-	files, err := listFiles(p.version.dir)
+	files, err := listFiles(p.version.publicDir())
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func serveStatic(w http.ResponseWriter, v *visit) {
 	case !p.public[name]:
 		http.NotFound(w, v.Request)
 	default:
-		f, err := os.OpenInRoot(p.version.dir, name)
+		f, err := os.OpenInRoot(p.version.publicDir(), name)
 		if err != nil {
 			p.app.log.add("usher: a request failed: " + oneLine(err.Error(), maxLine))
 			writePage(w, v, err)

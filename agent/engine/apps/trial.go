@@ -108,7 +108,7 @@ func (s *Server) dropVersions(name string) engine.Trial {
 	state := engine.TrialScanned
 	s.update(func() {
 		a := cmp.Or(s.apps[name], &app{})
-		if a.versions = a.versions[max(len(a.versions)-1, 0):]; a.problem != "" {
+		if a.versions = a.versions[max(len(a.versions)-1, 0):]; a.problem != "" || a.awaiting != nil {
 			a.versions = nil
 		}
 		dropped := func(p *process) bool { return !slices.Contains(a.versions, p.version) }
@@ -130,7 +130,7 @@ func (a *app) knownResult(files []file) engine.Trial {
 		failure = cmp.Or(failure, a.newest().failure)
 	}
 	switch {
-	case a.updating || !sameFiles(a.files, files):
+	case a.updating || !sameFiles(a.files, files) || a.awaiting != nil:
 	case failure != "":
 		return engine.Trial{State: api.TrialFailed, Detail: oneLine(failure, maxLine)}
 	case len(a.versions) > 0 && a.newest().worked && a.newest().sessionFails:
@@ -155,6 +155,9 @@ func (s *Server) advanceTrials(a *app) {
 		// The trial has no process yet, or a reload or a changed secret has stopped it. Only a scan that began after the request is
 		// certain to have seen the caller's files.
 		case !s.scanned.After(t.asked) || a.updating || s.ctx.Err() != nil:
+		case a.problem == "" && a.awaiting != nil:
+			t.State = api.TrialFailed
+			t.Detail = "this node has no output that was made by the files in its folder"
 		case a.problem != "" || len(a.versions) == 0:
 			t.State, t.Detail = api.TrialFailed, cmp.Or(a.problem, errNoApp.Error())
 		default:

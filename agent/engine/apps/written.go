@@ -48,7 +48,18 @@ var launchersInR embed.FS
 // paths such as ../_shared work as in the library.
 func (s *Server) copyVersion(p *process, work string) error {
 	files, err := listFiles(p.version.dir)
-	if err := cmp.Or(err, os.MkdirAll(work, 0o700), os.CopyFS(filepath.Dir(work), launchersInR)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := s.copyListed(p, work, files); err != nil {
+		return err
+	}
+	return recordCopy(p)
+}
+
+// copyListed is copyVersion for some of the files. What the process writes is not kept.
+func (s *Server) copyListed(p *process, work string, files []file) error {
+	if err := cmp.Or(os.MkdirAll(work, 0o700), os.CopyFS(filepath.Dir(work), launchersInR)); err != nil {
 		return err
 	}
 	readOnly, _ := glob.ParsePatterns(p.version.ReadOnly) // parseSettings has validated them.
@@ -78,7 +89,7 @@ func (s *Server) copyVersion(p *process, work string) error {
 			p.app.log.add("usher: a shared folder is not available: " + oneLine(err.Error(), maxLine))
 		}
 	}
-	return recordCopy(p)
+	return nil
 }
 
 // canShare reports whether a process is unable to write to a file that share has given it. Root ignores a file's mode.

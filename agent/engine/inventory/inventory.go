@@ -113,6 +113,15 @@ type Document struct {
 	Error              string
 	FailedOn           peer.ID // one of the nodes that report Error
 	DiscardsOn         peer.ID // one of the nodes that report engine.ListedDocument.Discards
+
+	Data []Data // only for an app with a script: one for each list that has it
+}
+
+// Data is the output of an app's script that a node serves.
+type Data struct {
+	Node  peer.ID
+	At    time.Time // zero if it has none
+	Error string
 }
 
 // Documents merges the lists by cluster-wide document key.
@@ -143,6 +152,9 @@ func (s *Snapshot) Documents(v fsm.View) map[string]Document {
 			}
 			if l.Discards {
 				d.DiscardsOn = id.Node()
+			}
+			if v.RefreshTask(l.Key) != nil {
+				d.Data = append(d.Data, Data{id.Node(), l.Data, l.Error})
 			}
 			out[key] = d
 		}

@@ -174,7 +174,7 @@ func (r *Runner) Run(ctx context.Context, j scheduler.Job) scheduler.Outcome {
 	if err := tail.Close(); err != nil {
 		r.Log.Warn().Err(err).Str(logs.Task, j.Task).Msg("the stored output of a run is incomplete")
 	}
-	if o.Output != "" {
+	if o.Output != "" || j.App != "" { // Viewers can read the state, but not what an app prints.
 		return o
 	}
 	if page, err := r.outputs.Read(j.Fence, 0); err == nil { // fails if there was no output
@@ -196,6 +196,9 @@ func (r *Runner) dispatch(ctx context.Context, j scheduler.Job, out io.Writer) s
 		return r.call(ctx, j, out)
 	case fsm.ActionExec:
 		return r.program(ctx, j, out)
+	}
+	if j.App != "" {
+		return r.refresh(ctx, j, out)
 	}
 	return r.reload(ctx, j, out)
 }

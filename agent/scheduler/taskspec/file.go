@@ -147,7 +147,7 @@ func (f File) Changes(now []api.Task, remove bool) []Change {
 	}
 	gone := map[string]api.TaskSpec{}
 	for name, t := range known {
-		if _, ok := f.Tasks[name]; !ok {
+		if _, ok := f.Tasks[name]; !ok && t.App == "" {
 			gone[name] = t.TaskSpec
 		}
 	}

@@ -89,7 +89,7 @@ func (a *appsTrial) startEngines(ctx context.Context, binary string) (flags []st
 	config := filepath.Join(a.dir, "apps.yaml")
 	text := fmt.Appendf(nil, "kinds:\n  shiny-python: {interpreter: %q}\n  streamlit: {interpreter: %[1]q}\ndefaults: {idle_timeout: 20s}\n", python())
 	err = errors.Join(os.WriteFile(config, text, 0o600), os.CopyFS(a.dir, files), os.CopyFS(a.folder(""), os.DirFS(examplesDir)),
-		os.CopyFS(a.folder("payroll"), os.DirFS(filepath.Join(examplesDir, "shiny-r"))))
+		os.CopyFS(a.folder("payroll"), os.DirFS(filepath.Join(examplesDir, "shiny-r"))), os.RemoveAll(a.folder("report")))
 	if err != nil {
 		return nil, err
 	}

@@ -114,6 +114,7 @@ func list(c *command.Call) error {
 			engines = append(engines, []string{output.NodeName(e.Node), e.Isolation})
 		}
 		o.Table([]string{"APP", "VERSION", "PROCESSES", "USERS", "CPU", "DEPLOYED", "BY", "ADDRESS", "ACCESS"}, rows)
+		printRefreshes(c, o, l.Items...)
 		o.Line("")
 		o.Section(append([]string{"APP"}, runningHead()...), running)
 		o.Section([]string{"NODE", "ISOLATION"}, engines)

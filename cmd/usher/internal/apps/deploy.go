@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	engine "github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/engine/presets"
+	"github.com/ushercluster/usher/agent/scheduler/run"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/files"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -75,7 +76,13 @@ func deploy(c *command.Call) error {
 		fmt.Fprintf(c.Stderr, "%s already has these files\n", name)
 	}
 	try := func() error {
-		return start(c, name, done.At, "correct it and deploy again, or run usher app rollback "+output.ShellQuote(name))
+		remedy := "correct it and deploy again, or run usher app rollback " + output.ShellQuote(name)
+		if done.Run != "" {
+			if err := awaitScript(c, name, done, remedy); err != nil {
+				return err
+			}
+		}
+		return start(c, name, done.At, remedy)
 	}
 	if c.CLI.IsSet("own-host") {
 		return startAtOwnHost(c, name, certificate, try)
@@ -101,7 +108,11 @@ func checkDir(dir, name string) (string, error) {
 	if err := engine.CheckName(name); err != nil {
 		return "", command.Usage("choose a name with --name", "%w", err)
 	}
-	if err := engine.CheckSettings(os.DirFS(dir)); err != nil {
+	err = engine.CheckSettings(os.DirFS(dir))
+	if err == nil {
+		_, err = run.RefreshOf(name, engine.RefreshIn(os.DirFS(dir)))
+	}
+	if err != nil {
 		return "", command.Failed("correct the file; nothing was uploaded", "%s: %w", dir, err)
 	}
 	return name, nil
@@ -204,6 +215,8 @@ type result struct {
 	URL      string        `json:"url,omitempty"`
 	OpenTo   *api.Audience `json:"open_to,omitempty"`
 	Nodes    []api.Trial   `json:"nodes"`
+
+	Refresh *api.AppRefresh `json:"refresh,omitempty"`
 }
 
 // start starts a deployment on every node, and prints the result. remedy is the advice if the app fails.
@@ -219,6 +232,7 @@ func start(c *command.Call, name string, revision uint64, remedy string) error {
 	}
 	ready, failed := nodesIn(trials, api.TrialReady), nodesIn(trials, api.TrialFailed, api.TrialWaiting)
 	out := result{App: name, Revision: revision, Started: ready != "" && failed == "", URL: a.URL, OpenTo: a.OpenTo, Nodes: trials}
+	out.Refresh = a.Refresh
 	if err := c.Print(out, func(o *output.Printer) { printResult(o, out) }); err != nil {
 		return err
 	}
@@ -335,6 +349,9 @@ func printResult(o *output.Printer, r result) {
 				o.Line("  %s", line)
 			}
 		}
+	}
+	if r.Started && r.Refresh != nil {
+		o.Line("next refresh: %s, by task %s", nextRefresh(r.Refresh), r.Refresh.Task)
 	}
 	if r.Started {
 		o.Line("%s", cmp.Or(r.URL, "to give the apps an address, deploy again with --host HOST"))

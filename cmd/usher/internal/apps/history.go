@@ -60,6 +60,7 @@ func show(c *command.Call) error {
 		o.Line("")
 		o.Section(runningHead(), runningRows(c, a))
 		o.Table([]string{"NUMBER", "DEPLOYED", "BY", "RESULT", "DATA AS OF"}, rows)
+		printRefreshes(c, o, a)
 		o.Missing(a.Missing)
 	})
 }

@@ -43,6 +43,9 @@ func remove(c *command.Call) error {
 		return command.Failed("any secrets and own host of this name are deleted; usher app list shows the apps", "there is no app %s", name)
 	}
 	return c.Print(done, func(o *output.Printer) {
+		if a.Refresh != nil {
+			o.Line("task %s is removed", a.Refresh.Task)
+		}
 		o.Line("app %s is removed; grants and tasks that name it stay", name)
 	})
 }

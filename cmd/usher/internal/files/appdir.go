@@ -10,6 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // DeployDir makes the files of a directory the whole content of an app, and uploads those that the library lacks. Unlike usher file
@@ -75,8 +76,11 @@ func planApp(c *command.Call, dir, app string) (none uploadPlan, dirs []string, 
 	if err != nil {
 		return none, nil, err
 	}
-	// A downloaded app has the record of its last deployment.
-	if p.files = slices.DeleteFunc(p.files, func(f localFile) bool { return f.own == path.Join(app, apps.RecordFile) }); len(p.files) == 0 {
+	// A downloaded app has the record of its last deployment, and the output of its script.
+	p.files = slices.DeleteFunc(p.files, func(f localFile) bool {
+		return f.own == path.Join(app, apps.RecordFile) || f.own == path.Join(app, fsm.OutputFile)
+	})
+	if len(p.files) == 0 {
 		return none, nil, command.Failed("specify the app's directory", "%s has no files to deploy", dir)
 	}
 	p.dir = "" // This makes an unreadable file an error.

@@ -195,7 +195,8 @@ func planDir(c *command.Call, source string, existing selection, l api.Library, 
 		seen: map[string]string{}, ignoredCounts: map[string]int{}, excluder: glob.NewExcluder(os.DirFS(source)),
 	}
 	if isApp {
-		w.excluder.IsLocal = apps.IsPersonal
+		hasScript := apps.RefreshIn(os.DirFS(source)) != nil
+		w.excluder.IsLocal = func(name string) bool { return apps.IsPersonal(name) || hasScript && name == apps.OutputDir }
 		w.followsLinks = true
 	}
 	for _, f := range existing.files {

@@ -264,11 +264,15 @@ func taskDifferences(c *command.Call, tasks []api.Task, then fsm.View) []change 
 	var out []change
 	running := map[string]api.Task{}
 	for _, t := range tasks {
-		running[t.Name] = t
+		if t.App == "" { // An app's task belongs to its files, which stay as they are.
+			running[t.Name] = t
+		}
 	}
 	specs := map[string]api.TaskSpec{}
 	for _, row := range then.Tasks() {
-		specs[row.Name] = taskspec.Of(row, then.TaskFiles(row.Name))
+		if then.RefreshedApp(row.Name) == "" {
+			specs[row.Name] = taskspec.Of(row, then.TaskFiles(row.Name))
+		}
 	}
 	for _, name := range taskspec.InOrder(specs) {
 		row := then.Task(name)

@@ -292,7 +292,9 @@ func taskExport(c *command.Call) error {
 	}
 	file := taskspec.File{Tasks: map[string]api.TaskSpec{}}
 	for _, t := range l.Items {
-		file.Tasks[t.Name] = t.TaskSpec
+		if t.App == "" { // An app's usher-app.yaml defines its task.
+			file.Tasks[t.Name] = t.TaskSpec
+		}
 	}
 	text, err := file.YAML()
 	if err != nil {

@@ -69,6 +69,14 @@ func pairs(flag string, texts []string) (map[string]string, error) {
 	return out, nil
 }
 
+// Follow waits until the run with an ID has ended, and prints its output to standard error.
+func Follow(c *command.Call, id string) (api.Occurrence, error) {
+	program, call := *c.Program, *c
+	program.Stdout = c.Stderr
+	call.Program = &program
+	return awaitRun(&call, api.Occurrence{ID: id}, true)
+}
+
 // awaitRun waits until a run and its siblings have ended. If any of them did not succeed, it returns the first that did not.
 func awaitRun(c *command.Call, o api.Occurrence, follow bool) (api.Occurrence, error) {
 	read := outputReader{Call: c}
@@ -127,12 +135,16 @@ type outputReader struct {
 }
 
 // readNew prints any new output. An unreachable node is not an error, because the run may continue or be retried on another node.
+// Nor is output that the caller may not read.
 func (f *outputReader) readNew(o api.Occurrence) error {
 	if f.id != o.ID || f.attempt != o.Attempt {
+		if f.id == o.ID {
+			fmt.Fprintf(f.Stderr, "attempt %d%s\n", o.Attempt, output.Printable(onNode(o)))
+		}
 		f.id, f.attempt, f.next, f.unreachable = o.ID, o.Attempt, 0, false
 	}
 	out, err := command.Request(f.Call, func(ctx context.Context) (api.Output, error) { return f.API.Output(ctx, o.ID, o.Attempt, f.next) })
-	if command.IsCode(err, api.CodeUnreachable) {
+	if command.IsCode(err, api.CodeUnreachable) || command.IsCode(err, api.CodeDenied) {
 		if !f.unreachable {
 			fmt.Fprintln(f.Stderr, output.Printable(err.Error()))
 		}

@@ -180,7 +180,7 @@ func taskList(c *command.Call) error {
 		var rows [][]string
 		for _, t := range l.Items {
 			last, at := lastResult(t)
-			row := []string{t.Name, TaskWork(t.TaskSpec), schedule(t.TaskSpec), nextText(c.Program, t), last, c.RelativeTime(at)}
+			row := []string{t.Name, workOf(t), schedule(t.TaskSpec), nextText(c.Program, t), last, c.RelativeTime(at)}
 			if runs {
 				row = append(row, runBars(t.Runs), runTime(t.Usual))
 			}
@@ -216,6 +216,13 @@ func lastRunTime(o api.Occurrence) time.Time {
 		return o.Due
 	}
 	return o.Ended
+}
+
+func workOf(t api.Task) string {
+	if t.App != "" {
+		return "script of app " + t.App
+	}
+	return TaskWork(t.TaskSpec)
 }
 
 // TaskWork describes what a task does.
@@ -299,7 +306,7 @@ func taskPrint(c *command.Call, t api.Task, due int) error {
 		}
 		o.Facts(
 			"task", t.Name,
-			"does", TaskWork(t.TaskSpec),
+			"does", workOf(t),
 			"writes", strings.Join(t.Writes, ", "),
 			"schedule", schedule(t.TaskSpec),
 			"zone", zoneText(t),
@@ -428,7 +435,7 @@ func taskRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.Confirm("remove task %s (%s, %s)", t.Name, TaskWork(t.TaskSpec), schedule(t.TaskSpec)); err != nil {
+	if err := c.Confirm("remove task %s (%s, %s)", t.Name, workOf(t), schedule(t.TaskSpec)); err != nil {
 		return err
 	}
 	err = c.Do(func(ctx context.Context) error { return c.API.RemoveTask(ctx, t.Name) })

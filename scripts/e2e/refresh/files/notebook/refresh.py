@@ -1,0 +1,4 @@
+import subprocess
+import sys
+
+subprocess.run([sys.executable, "-m", "nbconvert", "--execute", "--to=html", "--output-dir=output", "index.ipynb"], check=True)

@@ -1,0 +1,2 @@
+kind: static
+refresh: {script: refresh.py, cron: 30 5 1 1 *, zone: Europe/Berlin, attempts: 1}

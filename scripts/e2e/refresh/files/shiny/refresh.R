@@ -1,0 +1,2 @@
+source("source.R")
+saveRDS(read_source(), "output/data.rds")

@@ -1,0 +1,1 @@
+refresh: {script: refresh.R, cron: 30 5 1 1 *, zone: Europe/Berlin, attempts: 1}

@@ -98,7 +98,7 @@ func staleText(v fsm.View, app string, served []servedData, now time.Time) strin
 		if at.IsZero() {
 			return "no data"
 		}
-		return "the data of " + at.UTC().Format(overview.TimeFormat)
+		return "the data of " + at.UTC().Format(time.RFC3339)
 	}
 
 	if v.AwaitsOutput(app) {

@@ -310,9 +310,14 @@ func (a *app) wanted(now time.Time, room int64) *version {
 	running := len(a.current(v))
 	n := a.newest()
 	disrupts := n.failure != "" && n.excludes(v) // Each retry would stop the version that works.
-	if n != v && !n.unbuilt() && !disrupts && (running > 0 || n.Keep > 0) && !now.Before(n.retryAt) {
+	isDue := !n.unbuilt() && !disrupts && !now.Before(n.retryAt)
+	if n != v && isDue && (running > 0 || n.Keep > 0) {
 		return n
 	}
+	if isDue && a.hasUntriedOutput() {
+		return n
+	}
+
 	resumes := a.interrupted && running == 0 && v.failure == ""
 	if resumes || running < v.Keep && !now.Before(v.retryAt) || a.wantsSpare(v, now, room) {
 		return v

@@ -149,6 +149,14 @@ func (a *app) receive(v *version) {
 	a.add(v)
 }
 
+// hasUntriedOutput reports whether the newest version has a script's output, and has never been started. Even an idle app tries it, or a
+// series of broken outputs would go unreported, and displace the good ones before them.
+func (a *app) hasUntriedOutput() bool {
+	n := a.newest()
+	isUntried := !n.worked && n.failure == ""
+	return n.Refresh != nil && isUntried && len(a.versions) > 1
+}
+
 // isCurrent reports whether the app already has the version with an ID as its latest. After a rollback, that ends the wait for output.
 func (a *app) isCurrent(id string) bool {
 	if len(a.versions) > 0 && a.newest().id == id {

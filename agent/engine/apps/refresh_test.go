@@ -121,6 +121,7 @@ func TestReportServesOnlyItsOutput(t *testing.T) {
 		w.equal("the reloaded page", w.page("u", "/a/"), "200 two")
 		w.has(w.get("u", "/a/data/x.csv"), "404")
 		w.has(w.refresh(writes("output/other.html", "x")), "permanent=true", "did not write output/index.html")
+		w.has(w.refresh(writes("output/other.html", "x", "output/index.html", "")), "permanent=true", "left it empty")
 	})
 }
 
@@ -141,6 +142,17 @@ func TestVersionStartsOnlyWithTheOutputOfItsOwnCodeAlsoAfterARestart(t *testing.
 		w.refresh(writes("output/x", "2"))
 		w.wait(time.Minute)
 		w.equal("the version with output", w.get("x", "/a/www"), "200 two")
+	})
+}
+
+func TestIdleAppTriesEachNewOutput(t *testing.T) {
+	withScriptServer(t, func(w *scriptServer) {
+		w.deploy("a/"+settingsFile, "idle_timeout: 10s\n"+hourly, "a/r.py", "code", "a/main", "one")
+		for run := range 3 {
+			w.refresh(writes("output/x", fmt.Sprint(run)))
+			w.wait(time.Minute)
+		}
+		w.equal("the processes that have started without a user", w.ports.Load(), 2)
 	})
 }
 
@@ -199,6 +211,7 @@ func TestScriptRunsAsTheApp(t *testing.T) {
 		w.has(fmt.Sprint(w.cmd.Args, w.cmd.Env), "[Rscript r.R]", "PASSWORD=sesame", "TZ=Europe/Berlin", "!USHER_APP_DATA")
 		w.has(fmt.Sprint(w.rules.Write), w.cmd.Dir, "!"+homesDir, "!app-data")
 		w.has(w.api("GET", "log?document=a", ""), "!the password")
+		w.has(w.refresh(func(context.Context, string, io.Writer) error { return errors.New("no file sesame") }), "no file", "!sesame")
 	})
 }
 

@@ -97,10 +97,24 @@ func (s *Server) refresh(ctx context.Context, req engine.RefreshRequest, stream 
 
 	r := &scriptRun{Server: s, process: p, work: filepath.Join(p.dir, copyDir)}
 	r.out = &output{forward: func(text string) { stream.send(engine.RefreshLine{Text: oneLine(text, maxLine)}) }}
-	if err := r.run(ctx, req.Zone); err != nil {
-		return err
+	err = r.run(ctx, req.Zone)
+	if err == nil {
+		err = r.sendOutput(stream)
 	}
-	return r.sendOutput(stream)
+	return withoutSecrets(err, r.out.secrets)
+}
+
+// withoutSecrets hides secrets in an error, which may be nil. It can name the script's files, and viewers see it in the task's history.
+func withoutSecrets(err error, secrets []string) error {
+	if err == nil {
+		return nil
+	}
+
+	hidden := errors.New(hideSecrets(err.Error(), secrets, false))
+	if _, isPermanent := errors.AsType[permanentError](err); isPermanent {
+		return permanentError{hidden}
+	}
+	return hidden
 }
 
 var errEngineStops = errors.New("the engine for apps was stopped")
@@ -393,8 +407,8 @@ func (v *version) checkOutput(files []file, total int64) error {
 	}
 
 	main := OutputDir + "/" + v.File
-	if v.isReport() && !slices.ContainsFunc(files, func(f file) bool { return f.path == main }) {
-		return fmt.Errorf("%s did not write %s; write that page, or name another with file in %s", v.Refresh.Script, main, settingsFile)
+	if v.isReport() && !slices.ContainsFunc(files, func(f file) bool { return f.path == main && f.Size() > 0 }) {
+		return fmt.Errorf("%s did not write %s, or left it empty; write that page, or name another with file in %s", v.Refresh.Script, main, settingsFile)
 	}
 	return nil
 }

@@ -77,6 +77,9 @@ func deploy(c *command.Call) error {
 	}
 	try := func() error {
 		remedy := "correct it and deploy again, or run usher app rollback " + output.ShellQuote(name)
+		if done.Run != "" && done.Files == 0 { // A rollback would undo a deployment that has worked.
+			remedy = "correct the script or its source, and deploy again"
+		}
 		if done.Run != "" {
 			if err := awaitScript(c, name, done, remedy); err != nil {
 				return err

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -134,7 +135,7 @@ type jobCell struct {
 	saved  string // the file that the slow save writes
 	client *http.Client
 	stamp  string // the client's first response
-	stops  int    // how many of the app's processes had stopped before
+	began  time.Time
 }
 
 func (c *jobCell) url() string { return "http://" + c.Agents[0].Door + "/" + c.app.name() + "/" }
@@ -174,7 +175,7 @@ func (c *jobCell) beginSave(b *browser.Browser) {
 			return ok
 		})
 	}
-	c.stops = strings.Count(c.log(), "usher: stopped")
+	c.began = time.Now()
 
 	tab := c.openPage(b)
 	c.until("the save has begun", func() bool {
@@ -222,7 +223,9 @@ func (c *jobCell) check(order func() error) {
 
 	c.until("the polling client has the new process", func() bool {
 		// The processes of an app with data never overlap, so only a new one can respond after the old one's stop.
-		hasStopped := strings.Count(c.log(), "usher: stopped") > c.stops
+		hasStopped := slices.ContainsFunc(c.lines(), func(line api.DocumentLine) bool {
+			return line.Time.After(c.began) && strings.Contains(line.Text, "usher: stopped")
+		})
 		stamp, ok := c.poll()
 		if strings.Contains(c.stamp, "stamp ") {
 			return ok && stamp != c.stamp
@@ -254,10 +257,14 @@ func (c *jobCell) poll() (body string, ok bool) {
 	return string(b), err == nil && resp.StatusCode < http.StatusInternalServerError
 }
 
-func (c *jobCell) log() string {
+func (c *jobCell) lines() []api.DocumentLine {
 	l, _ := c.Agents[0].Client.AppLog(context.WithoutCancel(c.Context()), c.app.name(), api.Page(api.MaxPage, ""))
+	return l.Items
+}
+
+func (c *jobCell) log() string {
 	var b strings.Builder
-	for _, line := range l.Items {
+	for _, line := range c.lines() {
 		fmt.Fprintln(&b, line.Time.Format(time.TimeOnly), line.Node.Name, line.Text)
 	}
 	return b.String()

@@ -54,9 +54,10 @@ func TestClientWithoutAPageGetsTheNewProcessAtItsNextCall(t *testing.T) {
 				w.restartIsolated()
 				w.deploy("a/main", "one")
 				w.returning("program", "/a/")
+				w.get("program", "/a/items/", "Referer", "https://apps.example/a/items") // It follows a redirect.
 				w.visit("ada")
 				w.socket("ben", "a")
-				w.get("moved here", "/a/data", "Referer", "https://apps.example/a/")
+				w.get("moved here", "/a/data", "Referer", "https://apps.example/a/", "User-Agent", "Mozilla/5.0")
 				w.get("moved here", "/a/data")
 
 				change(w)

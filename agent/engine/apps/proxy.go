@@ -104,6 +104,12 @@ func (v *visit) inside() bool {
 	return err == nil && strings.HasPrefix(from.EscapedPath(), v.prefix+"/")
 }
 
+// showsPage reports whether the request loads a page, or comes from one.
+func (v *visit) showsPage() bool {
+	isBrowser := strings.HasPrefix(v.UserAgent(), "Mozilla/") // Programs also send a Referer when they follow a redirect.
+	return v.page || v.socket() || isBrowser && v.inside()
+}
+
 func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 	if s.fromStranger(r) {
 		http.Error(w, "This engine isolates its apps, so only the agent may call them.", http.StatusForbidden)
@@ -233,7 +239,7 @@ func (s *Server) admit(v *visit, now time.Time) error {
 		v.title = cmp.Or(next.Title, v.name)
 	}
 	u := a.session(v.Header.Get(headerSession), now)
-	u.hasPage = u.hasPage || v.page || v.socket() || v.inside()
+	u.hasPage = u.hasPage || v.showsPage()
 	if v.leaves(u, now) {
 		u.process = nil
 		u.gradio = gradioCalls{}

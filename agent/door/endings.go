@@ -4,8 +4,10 @@ import (
 	"errors"
 	"os"
 	"syscall"
+	"time"
 
 	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/tunnel"
@@ -132,11 +134,27 @@ func (d *Door) reportIfLost(e session.Ending) {
 	checked := d.peers.Check(node)
 	d.spawn(func() {
 		<-checked
-		if dir := d.cfg.Directory(); dir != nil && d.peers.IsLost(dir, node) {
+		if dir := d.cfg.Directory(); dir != nil && d.peers.IsLost(dir, node) && !d.announcesStop(node) {
 			e.Why = ending.NodeLost
 			d.reportEnding(e)
 		}
 	})
+}
+
+// announcesStop waits for a sign that a node has stopped as planned, and so has recorded its endings itself. Such an agent cuts its
+// streams before it leaves gossip.
+func (d *Door) announcesStop(node peer.ID) bool {
+	const every, polls = 100 * time.Millisecond, 50
+
+	if d.cfg.Directory().Nodes[node].DoorDown { // Its last load report may have said that it is stopping.
+		return true
+	}
+	for range polls {
+		if d.wasStopped(node) || cadence.Sleep(d.life.ctx, every) != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // party returns whose request this is.

@@ -105,7 +105,12 @@ func TestEveryEndedConnectionIsRecordedWithItsReason(t *testing.T) {
 		{ending.MaxLife, false, set(func(c *Settings) { c.Session.MaxLife = time.Second })},
 		{ending.TokenExpired, false, func(scene) { time.Sleep(10 * time.Minute) }},
 		{ending.EngineRemoved, false, func(s scene) { s.freezeReports(); s.owner.door.SetEngines(nil) }},
-		{ending.AgentStopped, false, func(s scene) { _ = s.owner.door.Shutdown(context.Background()) }},
+		{ending.AgentStopped, false, func(s scene) {
+			_ = s.owner.door.Shutdown(context.Background())
+			if s.at != s.owner {
+				s.gossip(s.owner, peer.StatusLeft)
+			}
+		}},
 		{ending.AgentStopped, true, func(s scene) { _ = s.at.door.Shutdown(context.Background()) }},
 		{ending.NodeLost, true, func(s scene) { s.net.Isolate(s.owner.host); s.gossip(s.owner, peer.StatusFailed) }},
 	} {

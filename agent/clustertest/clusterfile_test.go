@@ -87,7 +87,7 @@ func (s *accessCluster) applyEverything() map[string]string {
 // storedFields returns, for each field of the configuration's rows, the nonzero values that occur in the state.
 func storedFields(v fsm.View) map[string][]string {
 	notInFile := strings.Fields(`Meta By At Receiver.Progress Provider.Since Task.Cursor TaskFiles.Due TaskFiles.Revision TaskFiles.Published
-		Library.Rows Library.Files Library.Bytes Library.Latest Library.Cleaned Library.Restored Library.Until`)
+		TaskFiles.App Library.Rows Library.Files Library.Bytes Library.Latest Library.Cleaned Library.Restored Library.Until`)
 	notInFile = append(notInFile, "Application.SharedURLs") // It follows from the URLs and the nodes.
 	out := map[string][]string{}
 	var add func(reflect.Value)

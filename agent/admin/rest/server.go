@@ -247,7 +247,9 @@ func (c *Call) admit() error {
 	if c.Route.RoleFor != nil {
 		special = c.Route.RoleFor(c)
 	}
-	isExcepted := c.Route.operators && who.Role == fsm.RoleOperator || c.Route.authors && who.Role == fsm.RoleAuthor
+	admitsOperator := c.Route.operators && who.Role == fsm.RoleOperator
+	admitsAuthor := c.Route.authors && who.Role == fsm.RoleAuthor
+	isExcepted := admitsOperator || admitsAuthor
 	if needs := cmp.Or(special, c.Route.Role); !who.Role.Includes(needs) && !isExcepted {
 		return lacksRole(needs, who.Role)
 	}

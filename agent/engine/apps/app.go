@@ -311,10 +311,8 @@ func (a *app) wanted(now time.Time, room int64) *version {
 	n := a.newest()
 	disrupts := n.failure != "" && n.excludes(v) // Each retry would stop the version that works.
 	isDue := !n.unbuilt() && !disrupts && !now.Before(n.retryAt)
-	if n != v && isDue && (running > 0 || n.Keep > 0) {
-		return n
-	}
-	if isDue && a.hasUntriedOutput() {
+	replaces := n != v && (running > 0 || n.Keep > 0)
+	if isDue && (replaces || a.hasUntriedOutput()) {
 		return n
 	}
 

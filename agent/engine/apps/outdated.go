@@ -67,7 +67,9 @@ func (a *app) hasPoller(p *process, now time.Time) bool {
 func (a *app) pages(p *process, now time.Time) (n int) {
 	for _, u := range a.sessions {
 		n += u.sockets[p]
-		if isPlainPage := u.hasPage && !u.socket; isPlainPage && u.process == p && u.active(now) {
+
+		isPlainPage := u.hasPage && !u.socket
+		if isPlainPage && u.process == p && u.active(now) {
 			n++
 		}
 	}

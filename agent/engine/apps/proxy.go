@@ -107,7 +107,8 @@ func (v *visit) inside() bool {
 // showsPage reports whether the request loads a page, or comes from one.
 func (v *visit) showsPage() bool {
 	isBrowser := strings.HasPrefix(v.UserAgent(), "Mozilla/") // Programs also send a Referer when they follow a redirect.
-	return v.page || v.socket() || isBrowser && v.inside()
+	isFromPage := isBrowser && v.inside()
+	return v.page || v.socket() || isFromPage
 }
 
 func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {

@@ -198,7 +198,8 @@ func (c *scanner) examine(name string) bool {
 	f := c.folders[name]
 
 	// New output need not settle, because the library replaces that one file atomically.
-	if f != nil && f.copied && !sameFiles(f.files, files) && sameFiles(withoutArchive(f.files), withoutArchive(files)) {
+	changedSinceCopy := f != nil && f.copied && !sameFiles(f.files, files)
+	if changedSinceCopy && sameFiles(withoutArchive(f.files), withoutArchive(files)) {
 		f = &folder{files: files}
 		c.folders[name] = f
 	}

@@ -73,7 +73,8 @@ func (s *Server) prepareLeaving(v *visit) {
 		if a := s.apps[v.name]; a != nil {
 			u = a.sessions[v.Header.Get(headerSession)]
 		}
-		if hasOutdated := u != nil && u.process != nil && u.process.outdated; hasOutdated && (v.page || !u.hasPage) {
+		hasOutdated := u != nil && u.process != nil && u.process.outdated
+		if hasOutdated && (v.page || !u.hasPage) {
 			from = u.process
 		}
 	})

@@ -71,7 +71,8 @@ func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
 	s.locked(func() {
 		hasData := p.version.single || p.app.hasFolder
 		hasJob := p.reports && p.open == 0 // The script of an open page may loop forever.
-		waits = p.ready && (hasData || hasJob) && !p.isHung(began)
+		canFinish := p.ready && !p.isHung(began)
+		waits = canFinish && (hasData || hasJob)
 		works = p.works(began)
 	})
 	if !waits {

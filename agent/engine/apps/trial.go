@@ -108,7 +108,8 @@ func (s *Server) dropVersions(name string) engine.Trial {
 	state := engine.TrialScanned
 	s.update(func() {
 		a := cmp.Or(s.apps[name], &app{})
-		if a.versions = a.versions[max(len(a.versions)-1, 0):]; a.problem != "" || a.awaiting != nil {
+		a.versions = a.versions[max(len(a.versions)-1, 0):]
+		if a.problem != "" || a.awaiting != nil {
 			a.versions = nil
 		}
 		dropped := func(p *process) bool { return !slices.Contains(a.versions, p.version) }

@@ -190,7 +190,9 @@ func (h *Homes) Enter(ctx context.Context, name string, open bool) (leave func()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	o := h.holdOf(d)
-	if row = h.node.View().Home(d.library, d.name); o.changing || !o.serves(row) || row.IsPaused() || h.holdsRequests(d) {
+	row = h.node.View().Home(d.library, d.name)
+	isSettled := !o.changing && o.serves(row)
+	if !isSettled || row.IsPaused() || h.holdsRequests(d) {
 		return nil, placement.ErrNotHome
 	}
 	o.requests++

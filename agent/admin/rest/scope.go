@@ -202,15 +202,18 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 		}
 		return NewProblem(http.StatusForbidden, api.CodeDenied, "only an admin may sign out another user", "use an admin token")
 	}
+
 	_, controls := controlledTask(cmd)
 	if who.Role == fsm.RoleAuthor && controls && !controlsOwnTask(v, who, cmd) {
 		return NewProblem(http.StatusForbidden, api.CodeDenied, "an author can control only the tasks that run the scripts of their apps",
 			"usher app show names an app's task; other tasks need the role "+string(fsm.KindOf(cmd).Role()))
 	}
+
 	s := who.Scope
 	if s == nil {
 		return nil
 	}
+
 	// A task outside the scope is reported as not found, so that its existence is not revealed.
 	task := func(name string) *api.Problem {
 		if t := v.Task(name); t != nil && !s.IncludesTask(v, t) {
@@ -224,6 +227,7 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 		}
 		return nil
 	}
+
 	switch c := cmd.(type) {
 	case *fsm.PutTask:
 		if !s.IncludesTask(v, &c.Task) || c.Task.Action != fsm.ActionReload {

@@ -77,8 +77,9 @@ func (a *app) inUse(now time.Time) bool {
 	mayReconnect := now.Sub(a.used) < resume.Grace // The agent's own restart has closed all connections.
 	starts := slices.ContainsFunc(a.processes, func(p *process) bool { return !p.ready })
 	isTried := slices.ContainsFunc(a.trials, func(t *trial) bool { return t.State == api.TrialStarting || now.Sub(t.asked) < retireEvery })
-	isDeployed := a.updating || starts || isTried || a.script != nil
-	return mayReconnect || isDeployed || a.hasWork(now)
+	isDeployed := a.updating || starts || isTried
+	isChanging := isDeployed || a.script != nil
+	return mayReconnect || isChanging || a.hasWork(now)
 }
 
 // hasWork reports whether an app has users, or a process that is busy.

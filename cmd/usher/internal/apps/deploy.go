@@ -39,6 +39,7 @@ func deploy(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
 	if c.CLI.IsSet("host") {
 		err = setUp(c, c.CLI.String("host"))
 	} else if c.CLI.IsSet("https") || !c.CLI.IsSet("own-host") && (c.CLI.IsSet("accept-terms") || c.CLI.IsSet("private-ca")) {
@@ -47,6 +48,7 @@ func deploy(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
 	l, err := checkEngines(c)
 	var certificate *sessions.Certificates
 	if err == nil && c.CLI.IsSet("own-host") {
@@ -61,6 +63,7 @@ func deploy(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
 	done, err := files.DeployDir(c, dir, name, func(files, dirs []string) (engine.Record, error) {
 		return describe(c, dir, files, dirs, l.Engines)
 	})
@@ -75,6 +78,7 @@ func deploy(c *command.Call) error {
 	if done.Files == 0 {
 		fmt.Fprintf(c.Stderr, "%s already has these files\n", name)
 	}
+
 	try := func() error {
 		remedy := "correct it and deploy again, or run usher app rollback " + output.ShellQuote(name)
 		if done.Run != "" && done.Files == 0 { // A rollback would undo a deployment that has worked.

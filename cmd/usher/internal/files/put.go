@@ -203,6 +203,7 @@ func planDir(c *command.Call, source string, existing selection, l api.Library, 
 		w.keepsGenerated = w.keepsGenerated || glob.Generated(f.Path)
 		w.spelled.add(f.Path)
 	}
+
 	if err := fs.WalkDir(os.DirFS(source), ".", w.visit); err != nil {
 		return none, nil, err
 	}
@@ -210,6 +211,7 @@ func planDir(c *command.Call, source string, existing selection, l api.Library, 
 		return none, nil, command.Failed("rename or move these files, then try again; nothing was changed",
 			"%s cannot be used in a library:\n  %s", output.Plural(len(w.bad), "name"), strings.Join(w.bad, "\n  "))
 	}
+
 	if isApp {
 		for _, name := range w.links {
 			fmt.Fprintf(c.Stderr, "warning: skipped %s, because it is neither a file nor a link to another part of %s\n",
@@ -234,6 +236,7 @@ func planDir(c *command.Call, source string, existing selection, l api.Library, 
 	if len(w.ignored) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because library %s ignores them: %s\n", existing.library, w.ignoredText())
 	}
+
 	return uploadPlan{existing: existing, library: l, files: w.files, dir: source, skipsOpen: !isApp, ignored: w.ignored}, &w, nil
 }
 

@@ -80,6 +80,22 @@ func (v View) Application(name string) *Application {
 // Applications returns all applications except the default one, sorted by name.
 func (v View) Applications() []*Application { return applicationsIn(v.txn) }
 
+// ApplicationsAndDefault returns Applications followed by nil, which stands for the default application.
+func (v View) ApplicationsAndDefault() []*Application { return append(v.Applications(), nil) }
+
+// DefaultAndApplications is like ApplicationsAndDefault, but begins with the default application.
+func (v View) DefaultAndApplications() []*Application {
+	return append([]*Application{nil}, v.Applications()...)
+}
+
+// ApplicationName returns the name of an application. A nil application is the default one.
+func ApplicationName(a *Application) string {
+	if a == nil {
+		return DefaultApplication
+	}
+	return a.Name
+}
+
 func applicationsIn(txn *memdb.Txn) []*Application { return all[*Application](txn, tableApplications) }
 
 // SettingClosed is the key of the setting that lists patterns of engines that no user may reach.

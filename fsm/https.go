@@ -104,7 +104,7 @@ func (v View) RedirectedHosts() []string {
 }
 
 func (v View) hostsOf(wanted func(*Application) bool) (hosts []string) {
-	for _, a := range append(v.Applications(), nil) {
+	for _, a := range v.ApplicationsAndDefault() {
 		switch {
 		case !wanted(a):
 			continue

@@ -294,6 +294,12 @@ func TestEveryNodeWarnsOfAnEngineForAppsWithoutAReplica(t *testing.T) {
 		if !warns() {
 			t.Error("alpha does not warn that beta gets no users of apps")
 		}
+
+		r.tr.Must(t, &fsm.PutLibrary{Name: api.AppsLibrary, Copies: 2, Least: 1, Nodes: []string{"apps"}})
+		if !warns() {
+			t.Error("alpha does not warn about beta, which lacks the library's tag")
+		}
+		r.tr.Must(t, &fsm.PutLibrary{Name: api.AppsLibrary, Copies: 2, Least: 1})
 		r.tr.Must(t, &fsm.ReportCarrier{
 			Node: n2, Library: r.tr.FSM.View().Library(api.AppsLibrary).ID(), Disk: bytes.Repeat([]byte{3}, 16), Folder: "/srv/usher/apps",
 		})

@@ -40,7 +40,7 @@ func CheckConsoleHost(before, after fsm.View) error {
 		return nil
 	}
 	old, moved := before.ConsoleHost(), before.ConsoleHost() != after.ConsoleHost()
-	for _, a := range append(after.Applications(), nil) {
+	for _, a := range after.ApplicationsAndDefault() {
 		if err := checkNotAtConsole(after, a); err != nil {
 			return err
 		}

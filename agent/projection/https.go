@@ -25,7 +25,7 @@ func ServesSignInHost(v fsm.View, a *fsm.Application) bool {
 
 // UnservedSignInHost returns a host at which users must sign in although the ports for door.https do not serve it, or "".
 func UnservedSignInHost(v fsm.View) string {
-	for _, a := range append(v.Applications(), nil) {
+	for _, a := range v.ApplicationsAndDefault() {
 		if !SignInLacksHTTPS(v, a) {
 			continue
 		}

@@ -175,7 +175,7 @@ func listDocuments(v fsm.View, reported []string, listed map[string]inventory.Do
 		}
 	}
 	var all []*portal.Document
-	for _, a := range append(v.Applications(), nil) {
+	for _, a := range v.ApplicationsAndDefault() {
 		own := v.For(a)
 		if !fsm.PortalEnabled.In(own) {
 			continue

@@ -288,10 +288,9 @@ func (p *Projection) grantsOf(v fsm.View, a *fsm.Application) *grant.Set {
 	if v.Access(a) != fsm.AccessGranted {
 		return nil
 	}
-	in, name := &p.inputs.grants, fsm.DefaultApplication
-	if a != nil {
-		name = a.Name
-	}
+
+	in := &p.inputs.grants
+	name := fsm.ApplicationName(a)
 	if in.application[name] == nil {
 		in.application[name] = grant.New(in.rows, name, GrantNames(v))
 	}
@@ -300,7 +299,7 @@ func (p *Projection) grantsOf(v fsm.View, a *fsm.Application) *grant.Set {
 
 // identityGroups returns the groups that engine.identity_groups names, in any application.
 func identityGroups(v fsm.View) (out []string) {
-	for _, a := range append(v.Applications(), nil) {
+	for _, a := range v.ApplicationsAndDefault() {
 		out = append(out, fsm.EngineIdentityGroups.In(v.For(a))...)
 	}
 	return out

@@ -364,7 +364,7 @@ func takesSignedTokens(v fsm.View) bool {
 
 // JWTIssuers returns the sorted issuers whose tokens some application accepts instead of a sign-in.
 func JWTIssuers(v fsm.View) (issuers []string) {
-	for _, a := range append(slices.Clone(v.Applications()), nil) {
+	for _, a := range v.ApplicationsAndDefault() {
 		if own := v.For(a); takesSignedTokens(own) {
 			issuers = append(issuers, fsm.UserJWTIssuer.In(own))
 		}

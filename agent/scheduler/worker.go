@@ -111,9 +111,9 @@ func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 	}
 }
 
-// levelPauses is the feature level from which every leader holds back pending runs during a pause. Older leaders claim such runs
-// repeatedly, and would declare them lost if the node did not start them.
-const levelPauses = 10
+// levelLeaderHoldsRuns is the feature level from which every leader holds back pending runs during a pause. Older leaders claim such
+// runs repeatedly, and would declare them lost if the node did not start them.
+const levelLeaderHoldsRuns = 10
 
 // mayStart reports whether this node should start an attempt that the central node has assigned to it (a claim). The central node
 // may have decided just before a pause, drain or shutdown, or before it knew the node's programs. A claim that is not started
@@ -131,7 +131,8 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 	if n := v.Node(w.cfg.Self); n != nil && n.State != peer.StateActive && n.Modified < o.Fence && !keepsOwnTasks(v.Restart(n.ID)) {
 		return false
 	}
-	if why, since := pauseOfAll(v); pauseHolds(t, o, why != "", since) && v.FeatureLevel() >= levelPauses {
+	why, since := pauseOfAll(v)
+	if pauseHolds(t, o, why != "", since) && v.FeatureLevel() >= levelLeaderHoldsRuns {
 		return false
 	}
 	return t.Program == "" || w.cfg.Programs != nil && slices.Contains(w.cfg.Programs(), t.Program)

@@ -43,11 +43,3 @@ func Routes(d Deps) []rest.Route {
 	h := &handlers{Deps: d}
 	return slices.Concat(h.providerRoutes(), h.userRoutes(), h.userTokenRoutes(), grantRoutes(), h.tokenRoutes(), h.accessLogRoutes())
 }
-
-// ApplicationName returns the name of an application. A nil application is the default one.
-func ApplicationName(a *fsm.Application) string {
-	if a == nil {
-		return fsm.DefaultApplication
-	}
-	return a.Name
-}

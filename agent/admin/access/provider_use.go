@@ -31,7 +31,7 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	}
 	out.URL = cmp.Or(in.URL, fsm.SignInURL.In(v))
 	// No application's script runs at the console's host. But edges do not serve it, and the default application has no other host.
-	if out.URL == "" && !v.HTTPS(nil) && !slices.ContainsFunc(append(v.Applications(), nil), v.Published) {
+	if out.URL == "" && !v.HTTPS(nil) && !slices.ContainsFunc(v.ApplicationsAndDefault(), v.Published) {
 		out.URL = v.ConsoleOrigin(h.TLSPort)
 	}
 	if out.URL == "" {
@@ -111,7 +111,7 @@ func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 	// Only a proxy or a door with its own TLS can serve a port that the settings do not name.
 	if u, err := url.Parse(fsm.SignInURL.In(v)); err == nil && u.Scheme == "https" && !doorTLS && len(fsm.DoorTrustedNetworks.In(v)) == 0 {
 		port := cmp.Or(u.Port(), "443")
-		if !slices.ContainsFunc(append(v.Applications(), nil), func(a *fsm.Application) bool { return v.PublicPort(a, 0) == port }) {
+		if !slices.ContainsFunc(v.ApplicationsAndDefault(), func(a *fsm.Application) bool { return v.PublicPort(a, 0) == port }) {
 			return refuseUse("no door serves HTTPS on the port of "+u.String(),
 				"use --url "+v.HTTPSOrigin(nil, u.Hostname(), 0)+", or set door.public_port if users reach the doors on another port")
 		}
@@ -205,7 +205,7 @@ func signInWarnings(v fsm.View) (out []string) {
 		return err == nil && slices.Contains(a.Hosts, strings.ToLower(u.Hostname()))
 	}
 	for _, a := range all {
-		name := ApplicationName(a)
+		name := fsm.ApplicationName(a)
 		switch source, nobody := fsm.UserSource.In(v.For(a)), grant.NobodyGranted(v, a); {
 		case source != fsm.SourceSignIn:
 			out = append(out, fmt.Sprintf("users do not sign in to application %s, because its own user.source is %s", name, source))

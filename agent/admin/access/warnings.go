@@ -166,7 +166,7 @@ func publicOnlyAdvice(v fsm.View, a *fsm.Application) string {
 	if fsm.UserSource.In(v.For(a)) == fsm.SourceNone {
 		to = fsm.ToAnyone
 	}
-	return "to admit them, run usher grant add --application " + ApplicationName(a) + " --to " + to
+	return "to admit them, run usher grant add --application " + fsm.ApplicationName(a) + " --to " + to
 }
 
 // SettingAccess is the setting that determines whether an application requires grants.
@@ -174,7 +174,7 @@ const SettingAccess = "sign_in.access"
 
 // GrantAdvice returns advice for an application whose grants give no user access.
 func GrantAdvice(v fsm.View, a *fsm.Application) string {
-	if slices.ContainsFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application == ApplicationName(a) }) {
+	if slices.ContainsFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application == fsm.ApplicationName(a) }) {
 		return "set user.source so that the door can identify users: see docs/serve/sign-in.md"
 	}
 	if a == nil {
@@ -189,7 +189,7 @@ func Warnings(s overview.State) []api.Warning {
 	object := func(name string) api.WarningObject { return api.WarningObject{Kind: "application", Name: name} }
 	var out []api.Warning
 	for _, l := range grant.Lockouts(s.View) {
-		name := ApplicationName(l.Application)
+		name := fsm.ApplicationName(l.Application)
 		code, next := api.WarnNobodyGranted, GrantAdvice(s.View, l.Application)
 		if l.NoEngine {
 			code, next = api.WarnNoEngine, "usher engine list shows the engines' names; correct the pattern with usher application set "+
@@ -200,8 +200,8 @@ func Warnings(s overview.State) []api.Warning {
 		}
 		out = append(out, overview.NewWarning(code, object(name), l.Text, next))
 	}
-	for _, a := range append(s.View.Applications(), nil) {
-		name := ApplicationName(a)
+	for _, a := range s.View.ApplicationsAndDefault() {
+		name := fsm.ApplicationName(a)
 		if reasons := UselessGrants(s.View, name); len(reasons) > 0 {
 			out = append(out, overview.NewWarning(api.WarnGrantsNoEffect, object(name), excerpt.List(reasons, 3, "; "),
 				"correct that, or remove the grants: usher grant list"))

@@ -280,8 +280,8 @@ func (p *planner) warnOfGrants(after fsm.View) {
 	for _, o := range grant.Overreaches(after) {
 		p.warn("%s; give it reach: path or reach: application", o.Text)
 	}
-	for _, a := range append(after.Applications(), nil) {
-		name := access.ApplicationName(a)
+	for _, a := range after.ApplicationsAndDefault() {
+		name := fsm.ApplicationName(a)
 		before := p.before.Application(name)
 		if why := grant.PublicOnly(after, a); why != "" && why != grant.PublicOnly(p.before, before) {
 			p.warn("after these changes, %s", why)

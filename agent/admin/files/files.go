@@ -502,9 +502,13 @@ func otherAppsWarnings(s overview.State) (out []api.Warning) {
 			continue
 		}
 
+		next := "run usher library status " + api.AppsLibrary + " on " + n.Name + "; usher service start --apps there sets an earlier cluster's apps aside"
+		if library.ExcludesFromApps(s.View, n) {
+			next = "give " + n.Name + " one of the library's tags, or disable usher-apps there"
+		}
+
 		w := overview.NewWarning(api.WarnLibraryBehind, api.WarningObject{Kind: "library", Name: api.AppsLibrary},
-			"node "+n.Name+" gets no users of apps, because its folder is not a replica of library "+api.AppsLibrary,
-			"run usher library status "+api.AppsLibrary+" on "+n.Name+"; usher service start --apps there sets an earlier cluster's apps aside")
+			"node "+n.Name+" gets no users of apps, because its folder is not a replica of library "+api.AppsLibrary, next)
 		w.ID += "/" + n.Name + "/engine"
 		out = append(out, w)
 	}

@@ -11,13 +11,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -127,7 +127,7 @@ func appStates(st engine.Status, only string) map[string]api.AppNode {
 }
 
 func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engine, q appQuery) engine.Trial {
-	v, library := c.Backend().View(), uint64(0)
+	v, apps := c.Backend().View(), uint64(0)
 	skip := func(why string) engine.Trial {
 		if q.Trial.ID != "" { // The author may be deploying again because this node has been repaired.
 			_, _ = e.Try(ctx, engine.TrialRequest{Document: q.App, Elsewhere: q.Trial.ID}) // Otherwise, its failure expires later.
@@ -140,10 +140,13 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 			return skip("the app runs only on its home, " + rest.RefOf(v, home.Node).Name)
 		}
 		if l.Name == api.AppsLibrary {
-			library = l.ID()
+			apps = l.ID()
 		}
 	}
-	if !h.Files.Installed(library, q.Trial.Revision, q.App+"/") {
+	if library.ExcludesFromApps(v, v.Node(c.Self())) {
+		return skip("the node lacks the tags of library " + api.AppsLibrary)
+	}
+	if !h.Files.Installed(apps, q.Trial.Revision, q.App+"/") {
 		return engine.Trial{State: api.TrialWaiting, Detail: "the files have not arrived; see usher library status " + api.AppsLibrary}
 	}
 	if q.Trial.ID != "" {
@@ -243,7 +246,7 @@ func describeApp(v fsm.View, a api.App, engines []engineApps, urls map[string]st
 		owner := fsm.OwnerOf(v.Owners(), engines[0].Engine)
 		a.Document = rest.DocumentKey(v, owner.DocumentKey(a.Name))
 		a.OpenTo = openTo(owner, a.Name)
-		if start := urls[access.ApplicationName(owner)]; start != "" {
+		if start := urls[fsm.ApplicationName(owner)]; start != "" {
 			a.URL = strings.TrimSuffix(start, "/") + "/" + url.PathEscape(a.Name) + "/"
 		}
 		if a.OwnHost = ownHosts(owner)[a.Name]; a.OwnHost != "" {

@@ -54,7 +54,7 @@ func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api
 	counts := map[string]api.ApplicationStatus{}
 	for _, n := range s.Nodes() {
 		for _, e := range n.Engines {
-			name := access.ApplicationName(fsm.OwnerOf(owners, e.Name))
+			name := fsm.ApplicationName(fsm.OwnerOf(owners, e.Name))
 			sum := counts[name]
 			if sum.Engines++; s.Alive(n.ID) {
 				if sum.Sessions += e.Sessions; e.Health == peer.Healthy {
@@ -68,9 +68,9 @@ func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api
 	if h.TLSPort != 0 {
 		door = "https://" + s.Local.Door
 	}
-	for _, a := range append(v.Applications(), nil) {
-		st := counts[access.ApplicationName(a)]
-		st.Name, st.Access, st.URL = access.ApplicationName(a), admitted(v, a), startPage(a, cmp.Or(fsm.SignInURL.In(v.For(a)), door))
+	for _, a := range v.ApplicationsAndDefault() {
+		st := counts[fsm.ApplicationName(a)]
+		st.Name, st.Access, st.URL = fsm.ApplicationName(a), admitted(v, a), startPage(a, cmp.Or(fsm.SignInURL.In(v.For(a)), door))
 		if v.HTTPS(a) && !v.HTTPSPending(a) {
 			st.URL = startPage(a, v.HTTPSOrigin(a, "host", h.TLSPort))
 		} else if port, _ := v.HTTPSPorts(); port != 0 && h.TLSPort == 0 && len(fsm.DoorTrustedNetworks.In(v)) == 0 {

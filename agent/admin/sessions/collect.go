@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
@@ -158,7 +157,7 @@ func (h *handlers) queryNodes(c *rest.Call, v fsm.View, a *sessionResults, q ses
 // nameNodes adds node names and the application to a session. It hides nodes that are outside the caller's scope.
 func nameNodes(c *rest.Call, v fsm.View, s *api.Session, node api.Ref, applications []*fsm.Application) {
 	s.Shared = fsm.OwnerOf(applications, s.Engine.Name()).Shares(s.Engine.Name())
-	s.Node, s.Application = node, access.ApplicationName(fsm.OwnerOf(applications, s.Engine.Name()))
+	s.Node, s.Application = node, fsm.ApplicationName(fsm.OwnerOf(applications, s.Engine.Name()))
 	if d := s.Door; d != nil {
 		s.Door = nil
 		if c.Caller.Scope.MatchesNode(v, d.ID) {
@@ -194,7 +193,7 @@ func (h *handlers) localSessions(c *rest.Call, q sessionQuery) api.List[api.Sess
 	all := slices.DeleteFunc(slices.Clone(c.Backend().Sessions(q.SessionFilter)), func(s api.Session) bool {
 		return q.Engine != "" && s.Engine.Name() != q.Engine || q.Document != "" && !slices.Contains(s.Documents, q.Document) ||
 			q.User != "" && s.User != q.User ||
-			q.Application != "" && access.ApplicationName(fsm.OwnerOf(applications, s.Engine.Name())) != q.Application
+			q.Application != "" && fsm.ApplicationName(fsm.OwnerOf(applications, s.Engine.Name())) != q.Application
 	})
 	for i := range all {
 		all[i].Documents = rest.NonNil(all[i].Documents)

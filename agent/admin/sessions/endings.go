@@ -76,11 +76,8 @@ func (d Deps) threatsOf(before fsm.View, commands []fsm.Command, now time.Time) 
 	if err != nil {
 		return nil
 	}
-	for _, a := range append(slices.Clone(before.Applications()), nil) {
-		name := fsm.DefaultApplication
-		if a != nil {
-			name = a.Name
-		}
+	for _, a := range before.ApplicationsAndDefault() {
+		name := fsm.ApplicationName(a)
 		own := slices.Concat(
 			signOutThreats(before, after, a), engineThreats(after, a), accessThreats(before, after, name), d.lifeThreats(before, after, name, now),
 		)

@@ -27,11 +27,7 @@ func Engines(v fsm.View) []string {
 func served(v fsm.View) map[string]bool {
 	out, owners := map[string]bool{}, v.Owners()
 	for _, engine := range Engines(v) {
-		name := fsm.DefaultApplication
-		if a := fsm.OwnerOf(owners, engine); a != nil {
-			name = a.Name
-		}
-		out[name] = true
+		out[fsm.ApplicationName(fsm.OwnerOf(owners, engine))] = true
 	}
 	return out
 }
@@ -70,7 +66,7 @@ const BypassText = "users who come through an edge are anonymous and are admitte
 // Bypassed returns the names of the published applications that expect a proxy to identify users, but do not require a user.
 func Bypassed(v fsm.View) []string {
 	var out []string
-	for _, a := range append([]*fsm.Application{nil}, v.Applications()...) {
+	for _, a := range v.DefaultAndApplications() {
 		if !v.Published(a) { // Skip unpublished applications early, because policyOf is slow: it reads all grants.
 			continue
 		}

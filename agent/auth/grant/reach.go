@@ -42,11 +42,8 @@ func Overreaches(v fsm.View) (out []Overreach) {
 	for _, g := range v.Grants() {
 		undecided[g.Application] = undecided[g.Application] || g.Path != "" && g.Reach == ""
 	}
-	for _, a := range append([]*fsm.Application{nil}, v.Applications()...) {
-		name := fsm.DefaultApplication
-		if a != nil {
-			name = a.Name
-		}
+	for _, a := range v.DefaultAndApplications() {
+		name := fsm.ApplicationName(a)
 		if undecided[name] && v.FeatureLevel() >= fsm.LevelReach {
 			out = append(out, policyOf(v, a).overreaches()...)
 		}

@@ -223,7 +223,7 @@ func (s *Search) mayFollow(dir *peers.Directory, f *session.Found) bool {
 	nodeEmpties := owner.State == peer.StateDraining && !owner.Restarting
 	emptying := dir.Draining[f.Engine] || nodeEmpties && !dir.Routes.Has(f.Engine.Name())
 	prolongsDrain := f.Open && emptying
-	return !f.Shared && !prolongsDrain
+	return !f.ManyDevices && !prolongsDrain
 }
 
 // awaitsStart reports whether the search must ask again for a trace whose owner is still starting. f may be nil.

@@ -75,8 +75,8 @@ func (r *Session) asDevice(sign int) userDevices {
 	return part
 }
 
-// isShared counts a search for a user's link, and reports whether the account has too many devices on the engine to attract another.
-func (e *LocalEngine) isShared(link affinity.Name, now time.Time) bool {
+// hasManyDevices counts a search for a user's link, and reports whether the account has too many devices on the engine to attract another.
+func (e *LocalEngine) hasManyDevices(link affinity.Name, now time.Time) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	d, user := &e.devices, keyOf(link)

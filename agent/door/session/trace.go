@@ -40,8 +40,8 @@ type Found struct {
 	Used    int64         `json:"used"`              // Unix nanoseconds
 	Open    bool          `json:"open,omitempty"`
 	Accepts bool          `json:"accepts,omitempty"` // the engine would open a new session for the user
-	// Shared means that the name, if it is a user's, has too many devices on the engine to lead another one there.
-	Shared bool `json:"shared,omitempty"`
+	// ManyDevices means that the name, if it is a user's, has too many devices on the engine to lead another one there.
+	ManyDevices bool `json:"shared,omitempty"`
 	// Copy means that the engine is shared, and that the session was last used through another node.
 	Copy bool `json:"copy,omitempty"`
 	// Starting means that the owner cannot tell yet whether the engine would. The door must ask again.
@@ -76,7 +76,7 @@ func (o *Owner) Find(name affinity.Name, replace bool) *Found {
 	f.Copy = t.Copy
 	if t.Session != (ID{}) {
 		f.Session = ID(t.Session).String()
-		f.Shared = e.isShared(name, o.cfg.Now())
+		f.ManyDevices = e.hasManyDevices(name, o.cfg.Now())
 	}
 	s, canTell := e.Engine.(Starter)
 	f.Starting = !f.Accepts && (o.cfg.Assigned(e.ID) == "" || canTell && s.Starting())

@@ -176,10 +176,10 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 func TestDeploymentFollowsOnlyLinksInsideItsFolder(t *testing.T) {
 	dir, f, server := t.TempDir(), newFixture(t), newFakeAPI(t)
 	testkit.OK(t, os.MkdirAll(filepath.Join(dir, "sales", "src"), 0o700))
-	for _, name := range []string{"private", "sales/app.R", "sales/src/utils.R", "sales/keys.txt"} {
+	for _, name := range []string{"private", "sales/app.R", "sales/src/utils.R", "sales/keys.txt", "sales/src/people.csv"} {
 		commandtest.PutFile(t, filepath.Join(dir, name), "run()", 0o600)
 	}
-	commandtest.PutFile(t, filepath.Join(dir, "sales", ".usherignore"), "keys.txt", 0o600)
+	commandtest.PutFile(t, filepath.Join(dir, "sales", ".usherignore"), "keys.txt\n/src/people.csv", 0o600)
 	for name, target := range map[string]string{
 		"copy.R": "src/utils.R", "lib": "src", "outside": "../private", "broken": "nothing", "src/circle": "..",
 		"public.txt": "keys.txt",
@@ -194,6 +194,7 @@ func TestDeploymentFollowsOnlyLinksInsideItsFolder(t *testing.T) {
 	for text, want := range map[string]bool{
 		`"copy.R"`: true, `"lib/utils.R"`: true, `"outside"`: false, `"public.txt"`: false, "skipped /public.txt,": true,
 		"skipped /outside,": true, "skipped /broken,": true, "skipped /src/circle,": true, "skipped /lib/circle,": true,
+		`"lib/people.csv"`: false,
 	} {
 		if strings.Contains(filepath.ToSlash(got), text) != want {
 			t.Errorf("want the requests and the output to contain %s: %t, got\n%s", text, want, got)
@@ -214,7 +215,7 @@ func TestDeploymentShowsItsScriptAndFailsWithIt(t *testing.T) {
 		code        int
 		want        []string
 	}{
-		{"0 5 * * *", "succeeded", 0, []string{"reading the table", "has started", "next refresh: paused, by task refresh-sales", "skipped, because"}},
+		{"0 5 * * *", "succeeded", 0, []string{"reading the table", "has started", "next refresh: paused, by task refresh-sales", "script makes it"}},
 		{"0 5 * * *", "failed", 1, []string{"reading the table", "its script did not succeed: exit status 1; users keep the data of"}},
 		{"0 25 * * *", "", 1, []string{"usher-app.yaml: refresh: cron", "nothing was uploaded"}},
 	} {

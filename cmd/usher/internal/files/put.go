@@ -195,8 +195,8 @@ func planDir(c *command.Call, source string, existing selection, l api.Library, 
 		seen: map[string]string{}, ignoredCounts: map[string]int{}, excluder: glob.NewExcluder(os.DirFS(source)),
 	}
 	if isApp {
-		hasScript := apps.RefreshIn(os.DirFS(source)) != nil
-		w.excluder.IsLocal = func(name string) bool { return apps.IsPersonal(name) || hasScript && name == apps.OutputDir }
+		w.hasScript = apps.RefreshIn(os.DirFS(source)) != nil
+		w.excluder.IsLocal = apps.IsPersonal
 		w.followsLinks = true
 	}
 	for _, f := range existing.files {
@@ -214,7 +214,7 @@ func planDir(c *command.Call, source string, existing selection, l api.Library, 
 
 	if isApp {
 		for _, name := range w.links {
-			fmt.Fprintf(c.Stderr, "warning: skipped %s, because it is neither a file nor a link to another part of %s\n",
+			fmt.Fprintf(c.Stderr, "warning: skipped %s, because it is neither a file nor a link to a deployed part of %s\n",
 				output.Printable(name), output.Printable(source))
 		}
 	} else if len(w.links) > 0 {
@@ -228,6 +228,9 @@ func planDir(c *command.Call, source string, existing selection, l api.Library, 
 	if len(w.excluded) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because of %s or its defaults: %s%s\n", glob.IgnoreFile, output.Printable(w.excluded[0]),
 			andMore(len(w.excluded)-1))
+	}
+	if w.output != "" {
+		fmt.Fprintf(c.Stderr, "skipped, because the app's script makes it: %s\n", output.Printable(w.output))
 	}
 	if len(w.journals) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because it belongs to a database on this machine: %s%s\n", output.Printable(w.journals[0]),
@@ -297,6 +300,7 @@ type walker struct {
 	spelled        spellings // of the destination's files and folders
 	keepsGenerated bool      // the destination already has generated files, so the upload includes them
 	followsLinks   bool      // a link that stays inside source counts as a copy of its target
+	hasScript      bool      // source is an app whose script writes apps.OutputDir
 
 	files         []localFile
 	dirs          []string          // relative to source
@@ -305,6 +309,7 @@ type walker struct {
 	links         []string
 	generated     []string // generated directories that were skipped
 	excluded      []string // entries that the excluder has skipped
+	output        string   // the script's folder, if it was skipped
 	journals      []string // side files of databases
 	ignored       []string
 	ignoredCounts map[string]int // number of ignored files for each pattern
@@ -328,17 +333,18 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 		return command.Failed("correct the file; nothing was changed", "read %s: %w", w.source, err)
 	case d.IsDir() && rel == fsm.OwnFolder: // the source is itself a library folder, so skip its metadata
 		return fs.SkipDir
+	case w.hasScript && rel == apps.OutputDir:
+		w.output = name
+		return skip(d)
 	case d.IsDir() && glob.Generated(rel) && !w.keepsGenerated:
 		w.generated = append(w.generated, name)
 		return fs.SkipDir
 	// A directory that an earlier upload has included stays up to date, unless an ignore file names it.
 	case why == glob.Listed || why == glob.Local && w.spelled[folded] == "" && !glob.Generated(rel):
-		if w.excluded = append(w.excluded, name); d.IsDir() {
-			return fs.SkipDir
-		}
-		return nil
+		w.excluded = append(w.excluded, name)
+		return skip(d)
 	case d.Type()&fs.ModeSymlink != 0 && w.follows(rel):
-		return fs.WalkDir(os.DirFS(w.source), rel, w.visit) // WalkDir follows a link at its root.
+		return fs.WalkDir(os.DirFS(w.source), rel, w.visitLinked) // WalkDir follows a link at its root.
 	case d.IsDir():
 		w.dirs = append(w.dirs, norm.NFC.String(rel))
 		w.left[fsm.FoldPath(folder.DirEntryOf(own))] = true
@@ -377,6 +383,24 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 	return nil
 }
 
+// skip returns the result with which a walk leaves out an entry.
+func skip(d fs.DirEntry) error {
+	if d.IsDir() {
+		return fs.SkipDir
+	}
+	return nil
+}
+
+// visitLinked is visit for the entries that a link leads to. What is left out under its own path is also left out under the link's.
+func (w *walker) visitLinked(rel string, d fs.DirEntry, err error) error {
+	if err != nil || d.Type()&fs.ModeSymlink != 0 || w.follows(rel) {
+		return w.visit(rel, d, err)
+	}
+
+	w.excluded = append(w.excluded, filepath.Join(w.source, filepath.FromSlash(rel)))
+	return skip(d)
+}
+
 // follows reports whether the target of a link is uploaded in its place. A link must not publish what the walk leaves out.
 func (w *walker) follows(link string) bool {
 	target, isInner := innerTarget(w.source, link)
@@ -390,8 +414,9 @@ func (w *walker) follows(link string) bool {
 			return false
 		}
 		why, err := w.excluder.Check(name, info.IsDir())
-		isLeftOut := why != glob.Included || glob.Generated(name) || name == fsm.OwnFolder
-		if err != nil || isLeftOut {
+		isOutput := w.hasScript && name == apps.OutputDir
+		isMade := isOutput || glob.Generated(name) || name == fsm.OwnFolder
+		if err != nil || why != glob.Included || isMade {
 			return false
 		}
 	}

@@ -42,6 +42,14 @@ app.get("/poll")(lambda: job.stamp)
 def save(tasks: fastapi.BackgroundTasks) -> object:
     ` + save + "\n"
 	}
+	flask := func(save string) string {
+		return `import flask, job, threading
+app = flask.Flask(__name__)
+app.add_url_rule("/", "page", lambda: job.page)
+app.add_url_rule("/poll", "poll", lambda: job.stamp)
+app.add_url_rule("/save", "save", lambda: str(` + save + `), methods=["POST"])
+`
+	}
 	notebook := `{"nbformat": 4, "nbformat_minor": 4, "metadata": {"kernelspec": {"name": "python3", "display_name": "Python"}},
  "cells": [{"cell_type": "code", "metadata": {}, "outputs": [], "execution_count": null, "source": ` +
 		strconv.Quote("import ipywidgets, job\nadd = ipywidgets.Button(description='Add')\nadd.on_click(lambda _: job.save())\nadd") + `}]}`
@@ -77,12 +85,8 @@ function() save_now()
 		{"fastapi", "progress", "app.py", fastAPI("return fastapi.responses.StreamingResponse(job.progress())"), false},
 		{"fastapi", "background", "app.py", fastAPI("tasks.add_task(job.save_later)"), false},
 		{"fastapi", "background-without-data", "app.py", fastAPI("tasks.add_task(job.save_later)"), true},
-		{"flask", "request", "app.py", `import flask, job
-app = flask.Flask(__name__)
-app.add_url_rule("/", "page", lambda: job.page)
-app.add_url_rule("/poll", "poll", lambda: job.stamp)
-app.add_url_rule("/save", "save", lambda: str(job.save()), methods=["POST"])
-`, false},
+		{"flask", "request", "app.py", flask("job.save()"), false},
+		{"flask", "thread-without-data", "app.py", flask("threading.Thread(target=job.save, daemon=True).start()"), true},
 		{"dash", "request", "app.py", `import job
 from dash import Dash, Input, Output, html
 app = Dash(__name__)

@@ -10,6 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
@@ -77,6 +78,15 @@ func oldestData(served []servedData) (oldest time.Time) {
 	return oldest
 }
 
+func nodesWithoutData(served []servedData) (nodes []string) {
+	for _, s := range served {
+		if s.at.IsZero() {
+			nodes = append(nodes, s.node)
+		}
+	}
+	return nodes
+}
+
 // lastRun returns the run of a task that has ended last, without those that were skipped.
 func lastRun(v fsm.View, task string) *api.FinishedRun {
 	var last *fsm.Occurrence
@@ -105,7 +115,13 @@ func staleText(v fsm.View, app string, served []servedData, now time.Time) strin
 		if len(v.OpenOf(fsm.RefreshPrefix+app)) > 0 {
 			return ""
 		}
-		return fmt.Sprintf("the script of app %s has not succeeded since the last deployment, so users get %s", app, describe(oldestData(served)))
+
+		oldest := oldestData(served)
+		text := fmt.Sprintf("the script of app %s has not succeeded since the last deployment, so users get %s", app, describe(oldest))
+		if without := nodesWithoutData(served); !oldest.IsZero() && len(without) > 0 {
+			text += ", and no data on " + excerpt.List(without, 5, ", ")
+		}
+		return text
 	}
 
 	outputs := v.AppOutput(app).Versions()

@@ -182,6 +182,7 @@ type session struct {
 	failure  error // the error that the session's next page load should show
 
 	hasPage bool // it has loaded a page, opened a WebSocket, or made a request from a page
+	submits bool // it has submitted a form, and is following the redirects
 	gradio  gradioCalls
 
 	state     json.RawMessage // for session recovery; nil if there is none

@@ -109,6 +109,18 @@ func TestAppWithDataFinishesAStreamedSave(t *testing.T) {
 	}
 }
 
+func TestAppWithDataFinishesADownloadOfKnownLength(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.startSingle("one")
+		downloaded := make(chan string, 1)
+		go func() { downloaded <- w.get("ada", "/a/progress?length") }()
+		w.wait(time.Second)
+		w.deploy("a/main", "two")
+
+		w.has(<-downloaded, "all rows are saved")
+	})
+}
+
 func TestAppWithDataLetsAClientPollForTheResultOfItsJob(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.startSingle("one")

@@ -240,6 +240,9 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.NewResponseController(w).Flush()
 		_ = cadence.Sleep(f.ctx, time.Hour)
 	case path == "/progress":
+		if r.URL.Query().Has("length") {
+			w.Header().Set("Content-Length", "18")
+		}
 		http.NewResponseController(w).Flush()
 		if cadence.Sleep(f.ctx, time.Minute) == nil {
 			io.WriteString(w, "all rows are saved")

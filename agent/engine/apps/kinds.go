@@ -45,6 +45,8 @@ var (
 	launchGuard string
 	//go:embed launch_work.py
 	launchWork string
+	//go:embed launch_started.py
+	launchStarted string
 )
 
 func standardKinds() map[string]kind {
@@ -58,7 +60,7 @@ func standardKinds() map[string]kind {
 	shinyInR := words{"Rscript", "-e", "eval(parse('../launch_shiny.R'))", "{file}", "{port}"}
 	forUvicorn := launchGuard + launchWork + launchUvicorn
 	inPython := func(framework string, mains ...string) kind {
-		command := words{python, "-c", forUvicorn + launchPython, framework, "{file}", "{port}", "{prefix}"}
+		command := words{python, "-c", forUvicorn + launchStarted + launchPython, framework, "{file}", "{port}", "{prefix}"}
 		return kind{mains: mains, StopSignal: interrupt, Command: command}
 	}
 	return map[string]kind{

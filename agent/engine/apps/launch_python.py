@@ -56,6 +56,33 @@ def report_work_in_voila() -> None:
     report_work(lambda: any(kernel.execution_state == "busy" for kernel in list(Voila._instance.kernel_manager._kernels.values())))
 
 
+def report_work_in_flask() -> None:
+    import flask
+
+    original: Callable[..., Any] = flask.Flask.__call__
+
+    def call(*arguments: Any) -> Any:
+        with in_request():
+            return original(*arguments)
+
+    flask.Flask.__call__ = call
+    report_work_that_requests_start()
+
+
+def report_work_in_fastapi() -> None:
+    from starlette.applications import Starlette
+
+    original: Callable[..., Any] = Starlette.__call__
+
+    async def call(app: Any, scope: "dict[str, Any]", receive: Any, send: Any) -> None:
+        with in_request() if scope["type"] != "lifespan" else contextlib.nullcontext():
+            await original(app, scope, receive, send)
+
+    Starlette.__call__ = call
+    report_work_that_requests_start()
+    report_work_after_responses()
+
+
 def run_command(*arguments: str) -> None:
     sys.argv[1:] = arguments
     runpy.run_module(framework, run_name="__main__", alter_sys=True)
@@ -134,6 +161,7 @@ if framework == "dash":
     os.environ.update(HOST="127.0.0.1", PORT=port)  # Some versions prefer these to the arguments.
     import dash
 
+    report_work_in_flask()
     run_script(dash.Dash, "run", host="127.0.0.1", port=port, debug=False, use_reloader=False, dev_tools_ui=False)
 elif framework == "gradio":
     os.environ.setdefault("GRADIO_ANALYTICS_ENABLED", "False")
@@ -147,10 +175,10 @@ elif framework == "fastapi":
     import starlette.applications
     import uvicorn
 
+    report_work_in_fastapi()  # The script may import the functions that this wraps.
     api: Any = find(import_script(), starlette.applications.Starlette)
     api.debug = show_errors
     limit_shutdown()
-    report_work_after_responses()
     if "gradio" in sys.modules:  # The app has mounted it.
         with contextlib.suppress(ImportError, AttributeError):
             report_work_in_gradio()
@@ -158,6 +186,7 @@ elif framework == "fastapi":
 elif framework == "flask":
     import flask
 
+    report_work_in_flask()
     flask.Flask.run = serve_flask
     # A script that starts its app often prepares a database first. Any other is written for "flask run" or gunicorn, which import it.
     starts: bool = b"__main__" in script.read_bytes() and b".run(" in script.read_bytes() and script.name != "__init__.py"

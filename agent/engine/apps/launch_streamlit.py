@@ -6,6 +6,7 @@ import os
 import pathlib
 import runpy
 import sys
+import tempfile
 import threading
 
 script: pathlib.Path = pathlib.Path(sys.argv[2]).resolve()
@@ -30,6 +31,13 @@ with contextlib.suppress(ImportError, AttributeError):
     function: str = "calc_hash" if hasattr(pages_manager, "calc_hash") else "calc_md5"
     original, folder = getattr(pages_manager, function), str(pathlib.Path.cwd())
     setattr(pages_manager, function, lambda path: original(str(path).replace(folder, "", 1)))
+
+# A cache with persist="disk" is in HOME and never expires, so it would keep the script's first output.
+if os.environ.get("USHER_APP_REFRESHED"):
+    with contextlib.suppress(ImportError):
+        from streamlit.runtime.caching.storage import local_disk_cache_storage
+
+        local_disk_cache_storage.get_cache_folder_path = lambda: os.path.join(tempfile.gettempdir(), "streamlit-cache")
 
 if not os.environ.get("USHER_APP_SHOW_ERRORS"):
     from streamlit import config

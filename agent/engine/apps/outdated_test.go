@@ -70,6 +70,21 @@ func TestClientWithoutAPageGetsTheNewProcessAtItsNextCall(t *testing.T) {
 	}
 }
 
+func TestFormKeepsItsProcessThroughRedirectsUntilAReload(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one")
+		w.visit("ada")
+		w.replace("two")
+
+		// Chromium sends these headers with a form, with its redirects, and with a reload.
+		headers := []string{headerSession, "ada", "Accept", "text/html", "Referer", "https://apps.example/a/", "Cache-Control", "max-age=0"}
+		w.do("POST", "/a/redirect?to=next", "", headers...)
+		w.do("GET", "/a/redirect?to=last", "", headers...)
+		w.has(w.do("GET", "/a/last", "", headers...), "one in process 1.")
+		w.has(w.do("GET", "/a/last", "", headers...), "two in process 2.")
+	})
+}
+
 func TestClientStaysWhileItMayBePollingAJob(t *testing.T) {
 	for job, stays := range map[time.Duration]time.Duration{time.Minute: time.Minute + pollGrace, time.Hour: clientLimit + 5*time.Second} {
 		withTestServer(t, func(w *testServer) {

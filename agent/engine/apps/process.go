@@ -324,6 +324,9 @@ func (c *Config) command(p *process, inherited []string) *exec.Cmd {
 	if v.ShowErrors {
 		cmd.Env = append(cmd.Env, "USHER_APP_SHOW_ERRORS=1")
 	}
+	if v.Refresh != nil {
+		cmd.Env = append(cmd.Env, "USHER_APP_REFRESHED=1")
+	}
 	for _, name := range names(e.Variables) {
 		cmd.Env = append(cmd.Env, name+"="+e.Variables[name])
 	}

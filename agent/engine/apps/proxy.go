@@ -38,6 +38,7 @@ type visit struct {
 	prefix string // the app's public path, escaped and without a trailing slash
 	rest   string // the escaped path inside the app
 	page   bool   // a browser is loading a page
+	form   bool   // a browser is submitting a form
 
 	title   string
 	saves   bool // the app has data
@@ -59,8 +60,10 @@ func readVisit(r *http.Request) (*visit, bool) {
 	v.name, _ = url.PathUnescape(first) // EscapedPath is valid
 	v.title, v.prefix = v.name, strings.TrimSuffix(r.Header.Get(headerPrefix), "/")+"/"+first
 	mode := r.Header.Get("Sec-Fetch-Mode") // Browsers send this header only to secure origins, so Accept is the fallback.
-	v.page = r.Method == http.MethodGet && !v.socket() &&
-		(mode == "navigate" || mode == "" && strings.Contains(r.Header.Get("Accept"), "text/html"))
+	navigates := mode == "navigate" || mode == "" && strings.Contains(r.Header.Get("Accept"), "text/html")
+	v.page = navigates && r.Method == http.MethodGet && !v.socket()
+	v.form = navigates && r.Method == http.MethodPost
+
 	twice, _ := url.PathUnescape(r.URL.Path)
 	path := strings.ReplaceAll(strings.ToLower(r.URL.Path+"/"+twice+"/"), `\`, "/")
 	return v, v.name != "" && !strings.Contains(path, ".well-known") && !strings.Contains(path, "/../")
@@ -188,6 +191,10 @@ func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 		ModifyResponse: func(resp *http.Response) error {
 			s.rewriteLocation(resp, v)
 			v.limitCaching(resp.Header)
+			if v.page || v.form {
+				redirects := resp.Header.Get("Location") != ""
+				s.locked(func() { v.session.submits = redirects && (v.form || v.session.submits) })
+			}
 
 			showsProgress = isProgress(v.Method, resp)
 			if showsProgress {
@@ -302,7 +309,8 @@ func (s *Server) admit(v *visit, now time.Time) error {
 // leaves reports whether a visit takes its session away from its process.
 func (v *visit) leaves(u *session, now time.Time) bool {
 	if !u.isOutdatedClient() {
-		return v.page && u.leaves(v.reload(), v.inside(), now)
+		// Chromium marks the page that follows a form's redirect like a reload.
+		return v.page && u.leaves(v.reload() && !u.submits, v.inside(), now)
 	}
 	return !u.stays(now) && !gradioStepOf(u.process.version.Kind, v.Method, v.rest).continuesCall()
 }

@@ -170,6 +170,18 @@ func TestRunLeavesOpenPagesOnTheirProcess(t *testing.T) {
 	})
 }
 
+func TestOnlyWritesOutsideOfTheOutputAreKept(t *testing.T) {
+	withScriptServer(t, func(w *scriptServer) {
+		w.deploy("a/"+settingsFile, "idle_timeout: 10s\n"+hourly, "a/r.py", "code", "a/main", "one")
+		w.refresh(writes("output/sales.db", "1"))
+		w.get("u", "/a/write?name=output/sales.db-shm")
+		w.get("u", "/a/write?name=saved.csv")
+
+		w.wait(time.Hour)
+		w.has(w.appLog(), "for a week: saved.csv", "!sales.db-shm")
+	})
+}
+
 func TestUnusableOutputFailsTheRunAndSaysWhy(t *testing.T) {
 	inOutput := func(change func(output string) error) func(context.Context, string, io.Writer) error {
 		return func(_ context.Context, dir string, _ io.Writer) error { return change(filepath.Join(dir, OutputDir)) }

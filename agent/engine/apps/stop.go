@@ -120,11 +120,12 @@ func (s *Server) readReports(a *app) {
 	}
 }
 
-// isProgress reports whether a response is streamed by work that will end. A feed that a client has subscribed to never does.
+// isProgress reports whether a response's body will end, as that of a download or a streamed save does. A feed that a client has
+// subscribed to never does.
 func isProgress(method string, resp *http.Response) bool {
 	kind, _, _ := strings.Cut(resp.Header.Get("Content-Type"), ";")
 	isFeed := method == http.MethodGet && (kind == "text/event-stream" || kind == "multipart/x-mixed-replace")
-	return resp.ContentLength < 0 && resp.StatusCode != http.StatusSwitchingProtocols && !isFeed
+	return resp.StatusCode != http.StatusSwitchingProtocols && !isFeed
 }
 
 // isAtRest reports whether a process shows no sign of work. It waits for the response to a probe.

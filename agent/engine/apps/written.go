@@ -160,7 +160,8 @@ func isDir(name string) bool {
 type copied struct {
 	App        string              `json:"app"`
 	Disposable bool                `json:"disposable"` // the app has data: false
-	Files      map[string][2]int64 `json:"files"`      // the size and modification time
+	HasScript  bool                `json:"has_script"`
+	Files      map[string][2]int64 `json:"files"` // the size and modification time
 }
 
 func stampOf(f file) [2]int64 { return [2]int64{f.Size(), f.ModTime().UnixNano()} }
@@ -168,7 +169,7 @@ func stampOf(f file) [2]int64 { return [2]int64{f.Size(), f.ModTime().UnixNano()
 // recordCopy writes copiedFile, so that even the next engine can tell what the process has written.
 func recordCopy(p *process) error {
 	files, err := listFiles(filepath.Join(p.dir, copyDir))
-	c := copied{p.app.name, p.version.Data != nil, map[string][2]int64{}}
+	c := copied{App: p.app.name, Disposable: p.version.Data != nil, HasScript: p.version.Refresh != nil, Files: map[string][2]int64{}}
 	for _, f := range files {
 		c.Files[f.path] = stampOf(f)
 	}
@@ -182,6 +183,10 @@ func writtenIn(dir string) (c copied, written []string) {
 		return c, nil
 	}
 	files, _ := listUpTo(filepath.Join(dir, copyDir), 10*maxAppFiles, math.MaxInt64) // After an error, the list is merely incomplete.
+	if c.HasScript {                                                                 // The next run replaces the output anyway, and merely reading a SQLite database can write beside it.
+		files = withoutOutput(files)
+	}
+
 	for _, f := range files {
 		if c.Files[f.path] != stampOf(f) && f.path != "Rplots.pdf" { // R writes that for any plot without a device.
 			written = append(written, f.path)

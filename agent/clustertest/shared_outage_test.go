@@ -180,6 +180,24 @@ func TestWebSocketOutlastsTheSilenceOfTheOnlyServer(t *testing.T) {
 	})
 }
 
+func TestSessionCountsAfterTheSilenceOfTheOnlyServer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 1)
+		c.share()
+		c.userOn("wiki", c.Node(1))
+
+		c.Net.Isolate(c.servers[0].node.Host)
+		time.Sleep(time.Minute)
+		c.Net.HealAll()
+		c.awaitRoutes()
+		time.Sleep(4 * time.Second)
+		if got := c.enginesAt(c.Node(1))[0].Sessions; got != 1 {
+			t.Errorf("the server has %d sessions, want 1, so that a drain waits for it", got)
+		}
+	})
+}
+
 func TestServersCertificateWarnsBeforeItExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -168,7 +168,10 @@ func (o *Owner) DropDead(hasAlternative func(*LocalEngine) bool) {
 		switch {
 		case !onlyThisRoute:
 			o.disconnect(o.table.drop(e, ending.EngineDead, !endsConnections))
-			o.expireDropped(e)
+			// Silence does not prove that the server has lost its sessions. If they stopped counting, a drain would finish without them.
+			if !e.IsSilent() || endsConnections {
+				o.expireDropped(e)
+			}
 		case endsConnections: // The sessions have not ended, so they stay listed here until they take another route.
 			o.EndConnections(ending.EngineDead, func(engine string, _ netip.Addr) bool { return engine == e.Name() })
 		}

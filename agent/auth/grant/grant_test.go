@@ -285,6 +285,17 @@ func TestRemovingAPathGrantWidensAccessUnlessItMatchesNoRequest(t *testing.T) {
 	}
 }
 
+func TestExtendingAPathGrantToItsFolderWidensNothing(t *testing.T) {
+	before := newState(t,
+		&fsm.PutGrant{Grant: fsm.Grant{Name: "all", Document: "*", To: []string{"group:staff"}}},
+		&fsm.PutGrant{Grant: fsm.Grant{Name: "hr", Path: "/vault", To: []string{"group:hr"}}})
+	after := preview(t, before, &fsm.PutGrant{Grant: fsm.Grant{Name: "hr", Path: "/vault/*", To: []string{"group:hr"}}})
+
+	if got := Widened(before, after); len(got) > 0 {
+		t.Errorf("the change widens %v, want nothing, because /vault/* also matches /vault", got)
+	}
+}
+
 func TestRemovingLocalUserWarnsIfDirectoryUserWouldInheritTheirRights(t *testing.T) {
 	allow := []string{"everybody"}
 	commands := []fsm.Command{

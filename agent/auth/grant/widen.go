@@ -135,7 +135,7 @@ func Widened(before, after fsm.View) []api.Widening {
 	out := loosened(clusterLimits(), policyOf(before, nil), policyOf(after, nil))
 	var causes []api.Widening
 	affected := map[api.Widening][]string{} // one setting often affects all applications
-	for _, a := range append([]*fsm.Application{nil}, before.Applications()...) {
+	for _, a := range before.DefaultAndApplications() {
 		old := policyOf(before, a)
 		if a != nil && after.Application(a.Name) == nil {
 			continue
@@ -363,7 +363,10 @@ func (p policy) unfencedPaths(next policy) []api.Widening {
 // covers reports whether a pattern with * and ? matches everything that another one does.
 func covers(pattern, other string) bool {
 	// The other pattern's * is replaced by a text so long that only a * can match it.
-	return matches(pattern, []byte(strings.ReplaceAll(strings.ReplaceAll(other, "?", "\x00"), "*", strings.Repeat("\x00", 257))), false)
+	hardest := []byte(strings.ReplaceAll(strings.ReplaceAll(other, "?", "\x00"), "*", strings.Repeat("\x00", 257)))
+
+	folder, isFolder := strings.CutSuffix(pattern, "/*") // At the door, /a/* also matches /a.
+	return matches(pattern, hardest, false) || isFolder && folder != "" && matches(folder, hardest, false)
 }
 
 // handedOver reports whether an engine moves to an application that admits more users than its previous one.

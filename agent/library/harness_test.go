@@ -165,7 +165,8 @@ func (m *machine) start(state node.State) {
 	n := node.New(idOfNode(m.i), fsm.View{}, time.Now, log)
 	n.UseState(state)
 	m.Libraries, err = Open(Config{
-		Node: n, Folders: map[string]string{"documents": m.dir}, Memory: filepath.Join(m.dir, "..", "memory"), Listener: listener,
+		Node: n, Memory: filepath.Join(m.dir, "..", "memory"), Listener: listener,
+		Folders: map[string]string{"documents": m.dir, "second": filepath.Join(m.dir, "..", "second")},
 		Dial: func(ctx context.Context, id peer.ID) (net.Conn, error) {
 			conn, err := m.host.DialContext(ctx, "tcp", ipOf(int(id[0]-'a')+1)+":1")
 			if err == nil && m.dialed != nil {

@@ -78,8 +78,22 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 		}
 	}
 
-	for _, w := range run.watched {
-		lines, blocked := w.flushDirect(ctx, patience(succeeded))
+	// All folders are examined before the first wait, or what people change during that wait would count for the later folders.
+	made := make([]map[string]unpublished, len(run.watched))
+	unscanned := make([]error, len(run.watched))
+	for i, w := range run.watched {
+		unscanned[i] = w.awaitScan(ctx, patience(succeeded))
+		made[i] = w.r.unpublishedChanges()
+	}
+
+	for i, w := range run.watched {
+		var lines []string
+		blocked := unscanned[i]
+		if blocked == nil {
+			lines, blocked = w.flushDirect(ctx, made[i], patience(succeeded))
+		} else {
+			lines = []string{blocked.Error()}
+		}
 		if len(lines) > 0 {
 			notes = append(notes, listed(w.r.name, lines))
 		}
@@ -93,15 +107,10 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 	return notes, failure
 }
 
-// flushDirect waits until the folder's changes are published, or cannot be. It returns a line about each file that is not. blocked
+// flushDirect waits until the changes in made are published, or cannot be. It returns a line about each file that is not. blocked
 // names the first of those without which dependent tasks must not run.
-func (w watchedFolder) flushDirect(ctx context.Context, limit time.Duration) (notes []string, blocked error) {
-	if err := w.awaitScan(ctx, limit); err != nil {
-		return []string{err.Error()}, err
-	}
-
+func (w watchedFolder) flushDirect(ctx context.Context, made map[string]unpublished, limit time.Duration) (notes []string, blocked error) {
 	ended := w.window.ended
-	made := w.r.unpublishedChanges()
 	awaited := maps.Clone(made)
 	for progress := ended; len(awaited) > 0 && w.r.shared.Load(); {
 		now := w.r.unpublishedChanges()

@@ -124,6 +124,27 @@ func TestDirectRunFailsOnlyForFilesThatItsDependentsWouldLack(t *testing.T) {
 	}
 }
 
+func TestFileThatIsSavedAfterTheWorkFailsNoDirectRun(t *testing.T) {
+	withSharedFolders(t, nil, func(t *testing.T, a, _ *machine) {
+		a.c.mustApply(&fsm.PutLibrary{Name: "second", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+		sleepAndSettle(3 * time.Second)
+		inBoth := func(change func(dir string)) {
+			change(a.dir)
+			change(filepath.Join(a.dir, "..", "second"))
+		}
+		inBoth(func(dir string) { saveAsPerson(t, dir, "in/order", "text") })
+		inBoth(func(dir string) { saveAsPerson(t, dir, "in/other", "text") })
+		sleepAndSettle(3 * time.Second)
+
+		// The run waits for the deletion in whichever folder comes first.
+		run := a.beginDirect()
+		inBoth(func(dir string) { testkit.OK(t, os.Remove(filepath.Join(dir, "in/order"))) })
+		time.AfterFunc(stableDeleted/2, func() { inBoth(func(dir string) { saveAsPerson(t, dir, "notes/10:30", "text") }) })
+		_, err := a.endProgram(run, true, true)
+		testkit.OK(t, err)
+	})
+}
+
 func TestDirectRunGetsItsChangesPastAnUndeclaredRun(t *testing.T) {
 	withSharedFolders(t, []string{"in/a", "order", "in/b", "another"}, func(t *testing.T, a, _ *machine) {
 		defer a.beginProgramOf("long", RunConfig{}).Close(false)
@@ -305,6 +326,9 @@ func TestRunWaitsForInputThatItsNodeIsStillFetching(t *testing.T) {
 				output, err := b.endProgram(run, true, false)
 				testkit.OK(t, err)
 				sleepAndSettle(overdue)
+				if test.path == "rates" {
+					wantText(t, "the output", output, "after a wait of", `"rates" is not installed yet`)
+				}
 				says := strings.Contains(output, `"rates" is out of date`)
 				if says != test.warns || strings.Contains(b.reported(), api.WarnLibraryOldInput) != test.warns {
 					t.Errorf("the output is %q and the report %q; want both to name the file: %t", output, b.reported(), test.warns)

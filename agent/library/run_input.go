@@ -23,6 +23,7 @@ func (run *Run) awaitInput(ctx context.Context, r *replica) error {
 	progress := began
 	received := r.fetched.line()
 	lacking, coming := r.lackedAt(run.cfg.Fence)
+	awaited := lacking.text("not installed yet")
 	for coming && time.Since(progress) < publishTimeout && time.Since(began) < maxChainWait {
 		if err := poll(ctx, began); err != nil {
 			return err
@@ -34,6 +35,10 @@ func (run *Run) awaitInput(ctx context.Context, r *replica) error {
 			progress = time.Now()
 			received = now
 		}
+	}
+
+	if waited := time.Since(began).Truncate(time.Second); waited > 0 {
+		run.remarks = append(run.remarks, fmt.Sprintf("library %s: the run began after a wait of %s: %s", r.name, waited, awaited))
 	}
 	return nil
 }

@@ -74,8 +74,8 @@ func (c *Call) KeepingFiles(write func(api.Option) error) error {
 		}
 
 		if !waited {
-			fmt.Fprintln(c.Stderr, "waiting until other nodes have the files; usher library status NAME shows what delays them, and "+
-				"--abandon-files does not wait")
+			fmt.Fprintln(c.Stderr, "waiting until other nodes have the files; stop any program that keeps writing them on the node; "+
+				"usher library status NAME shows other delays, and --abandon-files does not wait")
 		}
 		waited = true
 		files = api.OnlyCopies(api.FilesKeep) // A node that fails during the wait may come back, so it must not be removed as dead.

@@ -30,7 +30,7 @@ func TestEngineForAppsGetsNoUsersWhileOnlyOtherNodesHaveTheLibrary(t *testing.T)
 		{"no node has a replica yet", nil, nil, true},
 		{"only the other node has one", nil, []peer.ID{first}, false},
 		{"both have one", nil, []peer.ID{first, second}, true},
-		{"the library is not meant for the node", []string{"big"}, []peer.ID{first}, true},
+		{"the node lacks the tag of the library", []string{"big"}, []peer.ID{first}, false},
 	} {
 		commands := []fsm.Command{
 			&fsm.InitCluster{

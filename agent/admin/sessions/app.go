@@ -412,5 +412,7 @@ func (d Deps) ScanApp(c *rest.Call, app string, revision uint64, drop bool) []ap
 			late = append(late, e.Node)
 		}
 	}
-	return late
+
+	// A node that never gets the files has no users of apps either.
+	return slices.DeleteFunc(late, func(n api.Ref) bool { return library.ExcludesFromApps(v, v.Node(n.ID)) })
 }

@@ -53,9 +53,17 @@ def report_work_that_requests_start() -> None:
     for owner in threading.Thread, multiprocessing.process.BaseProcess:
         follow(owner, "start", lambda worker, _: worker.is_alive())
     follow(subprocess.Popen, "__init__", lambda child, _: child.poll() is None)
-    for owner, name in [(asyncio, "create_task"), (asyncio, "ensure_future"), (asyncio.BaseEventLoop, "create_task"),
-                        (asyncio.BaseEventLoop, "run_in_executor"), (concurrent.futures.ThreadPoolExecutor, "submit"),
-                        (concurrent.futures.ProcessPoolExecutor, "submit")]:
+
+    with_futures: "list[tuple[Any, str]]" = [
+        (asyncio, "create_task"), (asyncio, "ensure_future"),
+        (asyncio.BaseEventLoop, "create_task"), (asyncio.BaseEventLoop, "run_in_executor"),
+        (concurrent.futures.ThreadPoolExecutor, "submit"), (concurrent.futures.ProcessPoolExecutor, "submit"),
+    ]
+    with contextlib.suppress(ImportError):  # uvicorn prefers this loop if it is installed.
+        import uvloop
+
+        with_futures.append((uvloop.Loop, "create_task"))
+    for owner, name in with_futures:
         follow(owner, name, lambda _, future: not future.done())
     report_work(is_working)
 

@@ -35,6 +35,7 @@ async def check(launcher):
         ("a library's thread", False, lambda pipe: start_thread(pipe, library)),
         ("a child", True, start_child),
         ("a task", True, lambda pipe: asyncio.create_task(wait(pipe))),
+        ("a task of the loop", True, lambda pipe: asyncio.get_running_loop().create_task(wait(pipe))),
         ("an executor", True, lambda pipe: asyncio.get_running_loop().run_in_executor(None, os.read, pipe, 1)),
     ]:
         pipe, finish = os.pipe()
@@ -61,7 +62,9 @@ report_work = signs_of_work.append
 report_work_that_requests_start()
 sys.path[0] = os.getcwd()
 import app
-asyncio.run(app.check(globals()))`
+asyncio.run(app.check(globals()))
+if "uvloop" in sys.modules:
+    sys.modules["uvloop"].run(app.check(globals()))`
 
 	cmd := exec.CommandContext(t.Context(), "python3", "-c", launchWork+launchStarted+main)
 	cmd.Dir = dir

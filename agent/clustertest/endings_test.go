@@ -296,7 +296,11 @@ func (s *pagesCluster) harms() map[string]harm {
 		"an agent crashes": {"node-lost", "", func(p *openPage) func() {
 			s.crashed = p.owner
 			p.owner.Crash()
-			return func() { p.owner.Start(); p.owner.WaitReady() }
+			return func() {
+				p.owner.Start()
+				p.owner.WaitReady()
+				listen(s.T, p.owner, providerAddr, s.provider) // The crash has closed all listeners of the machine.
+			}
 		}},
 		"an engine's machine is lost": {"engine-dead", "", cutOff(func(p *openPage) *memnet.Host { return s.machines[p.owner.Name] })},
 		"a node is lost": {"node-lost", "", func(p *openPage) func() {

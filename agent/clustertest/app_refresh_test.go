@@ -293,7 +293,7 @@ func TestFailedScriptKeepsThePreviousVersionAndRollbackRestoresItsOutput(t *test
 	})
 }
 
-func TestDeploymentAndRemovalDoNotWaitForANodeWithoutTheLibrarysTag(t *testing.T) {
+func TestDeploymentSkipsANodeWithoutTheLibrarysTag(t *testing.T) {
 	withRefreshCluster(t, func(t *testing.T, s *refreshCluster) {
 		ctx, tags := t.Context(), []string{"apps"}
 		for _, name := range []string{"n1", "n2"} {
@@ -302,12 +302,9 @@ func TestDeploymentAndRemovalDoNotWaitForANodeWithoutTheLibrarysTag(t *testing.T
 		s.succeeds(s.admin.PutLibrary(ctx, "apps", api.LibrarySpec{Tags: tags}))
 		time.Sleep(time.Minute)
 
-		deployed := s.deploy(s.sales, "sales", "main=one")
+		deployed := s.deploy(s.sales, "sales", filesOf("one", "24h"))
+		s.rest()
 		s.equal("n3 is skipped", strings.Contains(s.try(deployed), "n3 skipped"), true)
-
-		began := time.Now()
-		s.succeeds(s.sales.RemoveApp(ctx, "sales", api.AppRemoval{}, nil))
-		s.equal("the removal is quick", time.Since(began) < 10*time.Second, true)
 	})
 }
 

@@ -366,7 +366,8 @@ func covers(pattern, other string) bool {
 	hardest := []byte(strings.ReplaceAll(strings.ReplaceAll(other, "?", "\x00"), "*", strings.Repeat("\x00", 257)))
 
 	folder, isFolder := strings.CutSuffix(pattern, "/*") // At the door, /a/* also matches /a.
-	return matches(pattern, hardest, false) || isFolder && folder != "" && matches(folder, hardest, false)
+	matchesFolder := isFolder && folder != "" && matches(folder, hardest, false)
+	return matchesFolder || matches(pattern, hardest, false)
 }
 
 // handedOver reports whether an engine moves to an application that admits more users than its previous one.

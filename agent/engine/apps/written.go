@@ -183,7 +183,9 @@ func writtenIn(dir string) (c copied, written []string) {
 		return c, nil
 	}
 	files, _ := listUpTo(filepath.Join(dir, copyDir), 10*maxAppFiles, math.MaxInt64) // After an error, the list is merely incomplete.
-	if c.HasScript {                                                                 // The next run replaces the output anyway, and merely reading a SQLite database can write beside it.
+
+	// The next run replaces the output anyway, and merely reading a SQLite database can write beside it.
+	if c.HasScript {
 		files = withoutOutput(files)
 	}
 

@@ -293,6 +293,23 @@ func TestFailedScriptKeepsThePreviousVersionAndRollbackRestoresItsOutput(t *test
 	})
 }
 
+func TestWarningNamesANodeThatJoinedAfterAFailedScript(t *testing.T) {
+	withRefreshCluster(t, func(t *testing.T, s *refreshCluster) {
+		s.deploy(s.sales, "sales", filesOf("one", "24h"))
+		s.allServe("one")
+		s.deploy(s.sales, "sales", filesOf("failing", "24h"))
+		s.rest()
+
+		s.JoinNode(s.Add())
+		s.Eventually(5*time.Minute, "the app on four nodes", func() bool { return len(s.app().Nodes) == 4 })
+
+		r := s.app().Refresh
+		want := "the script of app sales has not succeeded since the last deployment, so users get the data of " +
+			r.Newest.UTC().Format(time.RFC3339) + ", and no data on n4"
+		s.equal("the warning", r.Warning, want)
+	})
+}
+
 func TestDeploymentSkipsANodeWithoutTheLibrarysTag(t *testing.T) {
 	withRefreshCluster(t, func(t *testing.T, s *refreshCluster) {
 		ctx, tags := t.Context(), []string{"apps"}

@@ -140,6 +140,8 @@ type process struct {
 	reports    bool      // its launcher reports work; see readReports
 	reported   time.Time // when that was last so
 
+	delayNoted time.Time // the beginning of the last stop for which noteDelays has named it
+
 	queued    bool                    // its program waits for another one to exit
 	dismissed time.Time               // when the stop began, if dismiss has ended it
 	signal    context.CancelCauseFunc // ends the wait for its rest; nil until its program starts

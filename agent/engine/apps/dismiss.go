@@ -42,6 +42,19 @@ func (a *app) servesOn(now time.Time) bool {
 	return slices.ContainsFunc(a.processes, hasJob)
 }
 
+// delaying returns the processes whose work has kept a requested stop waiting for a noticeable time.
+func (a *app) delaying(now time.Time) []*process {
+	isWanted := now.Sub(a.stopRequested) <= stopLapses
+	if !isWanted || a.stopRequested.Sub(a.stopBegan) < blockedAfter {
+		return nil
+	}
+
+	return where(a.processes, func(p *process) bool {
+		works := p.reports || p.progressing > 0 || p.unanswered > 0
+		return works && a.mayPutOff(p, now)
+	})
+}
+
 // dismiss ends some processes for a planned stop, unless it is too early for that. The caller repeats it until they have ended.
 func (a *app) dismiss(all []*process, now time.Time) {
 	if len(all) == 0 {

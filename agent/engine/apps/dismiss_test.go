@@ -2,6 +2,7 @@ package apps
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -59,6 +60,30 @@ func TestEndlessJobHoldsRequestsOnlyInTheLastMinute(t *testing.T) {
 				w.wait(busyGrace - exitGrace - serveFor + fakeStart)
 				w.has(w.page("ben", "/a/"), "in process 2.")
 				w.has(w.api("GET", "documents", ""), "still working")
+			})
+		})
+	}
+}
+
+func TestLogNamesAProcessThatDelaysAStopOnce(t *testing.T) {
+	works := map[string]func(w *testServer){
+		"job":     func(w *testServer) { w.reportWork(1, 2*time.Minute) },
+		"request": func(w *testServer) { go w.get("ada", "/a/save?for=2m") },
+	}
+	for name, work := range works {
+		t.Run(name, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				notes := func() int { return strings.Count(w.appLog(), "[1] usher: "+waitingText) }
+				w.startSingle("one")
+				work(w)
+				w.wait(10 * time.Second)
+				w.equal("notes before a stop", notes(), 0)
+
+				w.deploy("a/main", "two")
+				w.wait(10 * time.Second)
+				w.equal("notes after ten seconds", notes(), 1)
+				w.wait(time.Minute)
+				w.equal("notes after a minute", notes(), 1)
 			})
 		})
 	}

@@ -442,6 +442,7 @@ func (s *Server) maintain() {
 				seconds += used
 				a.cores += (used/max(now.Sub(before), time.Millisecond).Seconds() - a.cores) / 10
 				s.adjust(a, now)
+				a.noteDelays(now)
 			}
 			s.adjustBuilds(usage, now)
 			share := seconds / now.Sub(before).Seconds() / float64(runtime.GOMAXPROCS(0))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -30,7 +31,20 @@ const (
 	workingFile = "usher-working"
 )
 
-const interruptedText = "a process was stopped while it was still working, so its result may be lost or incomplete"
+const (
+	waitingText     = "waiting for the process to finish its work"
+	interruptedText = "a process was stopped while it was still working, so its result may be lost or incomplete"
+)
+
+// noteDelays writes to an app's log which processes delay its stop, once for each stop. The caller holds the lock.
+func (a *app) noteDelays(now time.Time) {
+	for _, p := range a.delaying(now) {
+		if !p.delayNoted.Equal(a.stopBegan) {
+			p.delayNoted = a.stopBegan
+			a.log.add(fmt.Sprintf("[%d] usher: %s", p.number, waitingText))
+		}
+	}
+}
 
 // isPlanned reports whether a process is stopped for another reason than its own failure.
 func isPlanned(cause error) bool {
@@ -81,7 +95,7 @@ func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
 
 	limit, cancel := context.WithDeadline(ctx, p.stopped.Add(busyGrace-exitGrace))
 	defer cancel()
-	defer time.AfterFunc(blockedAfter, func() { out.note("waiting for the process to finish its work") }).Stop()
+	defer time.AfterFunc(blockedAfter, func() { out.note(waitingText) }).Stop()
 	for rested := false; limit.Err() == nil; _ = cadence.Sleep(limit, restFor) {
 		atRest := s.isAtRest(limit, p)
 		gotMessage := p.received.Swap(false) && time.Since(began) < chattyFor

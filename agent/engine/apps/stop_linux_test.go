@@ -117,7 +117,7 @@ func (r *realApp) saveDuring(cause string, stop, repeat func()) {
 		if repeat != nil {
 			repeat()
 		}
-		return logged("waiting for the process") || logged("the process is still exiting") || logged("stopped")
+		return logged(waitingText) || logged("the process is still exiting") || logged("stopped")
 	})
 	testkit.OK(r, os.WriteFile(filepath.Join(data, "go"), nil, 0o644))
 	r.until("the exit", func() bool { return logged("stopped") })

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -96,7 +97,8 @@ func (r *realApp) order(call, body string) {
 	}
 }
 
-// saveDuring begins a slow save, calls stop, and then calls repeat, which may be nil, until the process is told to stop.
+// saveDuring begins a slow save, calls stop, and then calls repeat, which may be nil, until the process has exited. The agent
+// repeats its order in the same way.
 func (r *realApp) saveDuring(cause string, stop, repeat func()) {
 	tab := r.openTab("Add")
 	var p *process
@@ -112,15 +114,20 @@ func (r *realApp) saveDuring(cause string, stop, repeat func()) {
 		}
 		return saved() == "half"
 	})
+
+	repeatUntilLogged := func(what string, texts ...string) {
+		r.until(what, func() bool {
+			if repeat != nil {
+				repeat()
+			}
+			return slices.ContainsFunc(texts, logged)
+		})
+	}
 	stop()
-	r.until("the stop", func() bool {
-		if repeat != nil {
-			repeat()
-		}
-		return logged(waitingText) || logged("the process is still exiting") || logged("stopped")
-	})
+	repeatUntilLogged("the stop", waitingText, "the process is still exiting", "stopped")
 	testkit.OK(r, os.WriteFile(filepath.Join(data, "go"), nil, 0o644))
-	r.until("the exit", func() bool { return logged("stopped") })
+	repeatUntilLogged("the exit", "stopped")
+
 	r.equal("the file after a "+cause, saved(), "half rest")
 	testkit.OK(r, tab.Go("about:blank"))
 	testkit.OK(r, errors.Join(os.Remove(filepath.Join(data, "go")), os.Remove(filepath.Join(data, "saved"))))

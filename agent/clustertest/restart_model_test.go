@@ -187,8 +187,11 @@ func playRestartHistory(t *testing.T, seed uint64, planned bool) map[string]bool
 	for name, b := range users {
 		got := b.Get("/")
 		outcomes["the "+name+" reaches their work"] = hasWork(name) && got.echo.Node == "n2"
+
+		// A door that moves a session keeps its ID, because only the missing agent knows that the session has expired.
+		movedAfterExpiry := strings.HasPrefix(name, "absent") && got.echo.Node != "n2"
 		// A new session would often be placed on n2 too, because that is then the least loaded.
-		outcomes["the "+name+" keeps their session"] = got.session() == b.session
+		outcomes["the "+name+" keeps their session"] = got.session() == b.session && !movedAfterExpiry
 	}
 	return outcomes
 }

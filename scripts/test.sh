@@ -155,9 +155,13 @@ step_smoke() {
   USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPrinted|TestDevAgentsJoinReplaceEachOtherAndCleanUp' ./cmd/usher
 }
 
+# This test of scripts/e2e needs the programs that only the step frameworks provides.
+jobs_test=TestEveryJobFinishesAndEveryClientGetsTheNewVersion
+
 step_tests() {
+  local own_steps='/(scripts/e2e/monitoring|agent/engine/apps)$'
   # shellcheck disable=SC2046 # import paths contain no spaces
-  USHER_TESTS=slow,e2e gotest $(go list ./... | grep -vE '/(scripts/e2e/monitoring|agent/engine/apps)$') # these have their own steps
+  USHER_TESTS=slow,e2e gotest -skip "$jobs_test" $(go list ./... | grep -vE "$own_steps")
   GOFLAGS="$GOFLAGS -tags=lab" gotest ./cmd/usher
 }
 
@@ -169,7 +173,7 @@ step_frameworks() {
   add_conda "$name" --file "$pins"
   # The tests run python3 and Rscript, so the system's must not come first.
   PATH=$cache/$name/bin:$PATH USHER_TESTS=slow,e2e gotest ./agent/engine/apps
-  PATH=$cache/$name/bin:$PATH USHER_TESTS=e2e gotest -run TestEveryJobFinishesAndEveryClientGetsTheNewVersion ./scripts/e2e
+  PATH=$cache/$name/bin:$PATH USHER_TESTS=e2e gotest -run "$jobs_test" ./scripts/e2e
 }
 
 step_simulations() {

@@ -1,6 +1,6 @@
 // Command gotest runs go test and reports the tests that were skipped or failed.
 //
-//	gotest [-run REGEXP] [-race | -shake N] [PACKAGE...]
+//	gotest [-run REGEXP] [-skip REGEXP] [-race | -shake N] [PACKAGE...]
 //
 // A skipped test is printed as SKIPPED with its reason, unless it belongs to a tier that was not selected (see
 // agent/base/testtier) or is only run manually, which it states with t.Skip("by hand: ...").
@@ -51,6 +51,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("gotest", flag.ContinueOnError)
 	race := flags.Bool("race", false, "run under the race detector")
 	only := flags.String("run", "", "only the tests that match")
+	except := flags.String("skip", "", "leave out the tests that match, without reporting them")
 	shakes := flags.Int("shake", 0, "run each test this many times with randomized goroutine scheduling")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -65,6 +66,9 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	var how []string
 	if *only != "" {
 		how = append(how, "-run", *only)
+	}
+	if *except != "" {
+		how = append(how, "-skip", *except)
 	}
 	if *shakes > 0 {
 		dir, err := os.MkdirTemp("", "gotest")

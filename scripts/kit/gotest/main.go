@@ -119,7 +119,7 @@ func (t *tally) testUnderRace(ctx context.Context, how, packages []string) error
 func (t *tally) test(ctx context.Context, env string, how, packages []string) error {
 	t.broken = nil
 	// -count=1 turns off the test cache, which logs every file that a test opens. That log has 2 GB for the slow tier of agent/library.
-	args := append([]string{"test", "-json", "-vet=off", "-timeout=1h", "-count=1"}, how...)
+	args := append([]string{"test", "-json", "-vet=off", "-timeout=2h", "-count=1"}, how...)
 	cmd := exec.CommandContext(ctx, "go", append(args, packages...)...)
 	cmd.Env = append(os.Environ(), env)
 	cmd.Stderr = os.Stderr

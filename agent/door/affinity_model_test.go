@@ -181,6 +181,7 @@ type affinityModel struct {
 	drained   *node
 	ruledOut  *node
 	saturated *node
+	losesNode bool // a node is silent for longer than the hold
 	history   []string
 	kept      int // requests that needed a new session and had to reach the same engine
 }
@@ -306,6 +307,13 @@ func (m *affinityModel) mayChange(c *modelClient, at time.Time) string {
 func (m *affinityModel) check(c *modelClient, visits []visit, now time.Time) {
 	first := visits[0]
 	m.note("%s: %v", c.name, visits)
+
+	// The request for a key is a POST. If the door has sent it to the lost node, it must not send it to another one.
+	asksForKey := c.issued && c.key == ""
+	if asksForKey && m.losesNode && first.status >= http.StatusInternalServerError {
+		return
+	}
+
 	for _, v := range visits {
 		if v.status != http.StatusOK || v.engine != first.engine {
 			m.t.Errorf("%s got %v, want status 200 from one engine", c.name, visits)
@@ -491,6 +499,10 @@ func (m *affinityModel) pauseNode() {
 func (m *affinityModel) loseNode() {
 	nd, chosen := m.anyNode(), m.choose()
 	m.forget(nd, chosen)
+
+	m.losesNode = true
 	m.isolate(nd, 3*testHold, chosen)
+	m.losesNode = false
+
 	m.settle(true)
 }

@@ -415,7 +415,17 @@ func TestInvalidRefreshChangesNothing(t *testing.T) {
 // TestEveryProcessHasOneCompleteOutputOfItsOwnCode mixes everything that can happen to an app with a script. refreshCluster.program checks
 // each process, and checkReports the reported times.
 func TestEveryProcessHasOneCompleteOutputOfItsOwnCode(t *testing.T) {
-	for seed := range uint64(testtier.Size(2, 20)) {
+	seeds := uint64(testtier.Size(2, 20))
+
+	// A seed whose deployments mostly fail starts few processes, so only the total shows that the test can find a fault.
+	var finished, starts atomic.Uint64
+	t.Cleanup(func() {
+		if want := 10 * seeds; finished.Load() == seeds && starts.Load() < want {
+			t.Errorf("%d processes have started, want at least %d to show a fault", starts.Load(), want)
+		}
+	})
+
+	for seed := range seeds {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			withRefreshCluster(t, func(t *testing.T, s *refreshCluster) {
 				r := rand.New(rand.NewPCG(seed, 122))
@@ -432,9 +442,8 @@ func TestEveryProcessHasOneCompleteOutputOfItsOwnCode(t *testing.T) {
 				s.heal()
 				s.deploy(s.sales, "sales", filesOf("last", "24h"))
 				s.allServe("last")
-				if s.starts.Load() < 10 {
-					t.Errorf("%d processes have started, want enough to show a fault", s.starts.Load())
-				}
+				starts.Add(uint64(s.starts.Load()))
+				finished.Add(1)
 			})
 		})
 	}

@@ -136,6 +136,13 @@ func TestFileThatIsSavedAfterTheWorkFailsNoDirectRun(t *testing.T) {
 		inBoth(func(dir string) { saveAsPerson(t, dir, "in/other", "text") })
 		sleepAndSettle(3 * time.Second)
 
+		// An open file keeps its inode number. If a new file got that number, it would count as the deleted file under a new name.
+		inBoth(func(dir string) {
+			f, err := os.Open(filepath.Join(dir, "in/order"))
+			testkit.OK(t, err)
+			t.Cleanup(func() { testkit.OK(t, f.Close()) })
+		})
+
 		// The run waits for the deletion in whichever folder comes first.
 		run := a.beginDirect()
 		inBoth(func(dir string) { testkit.OK(t, os.Remove(filepath.Join(dir, "in/order"))) })

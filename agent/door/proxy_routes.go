@@ -21,6 +21,7 @@ func (d *Door) routes() routes.Table { return d.cfg.Directory().SharedRoutes() }
 // tryRoutes makes one attempt on b's engine, through as many nodes as that takes. It leaves the last route in x.engine.
 func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailure *session.Failure) *session.Failure {
 	x.history = nil
+	named := b.Engine
 	if fastFailure == nil {
 		b.Engine = x.firstRoute(ctx, b)
 	} else if own := x.d.ownRoute(x.directory(), b.Engine, x.set); own != "" { // The fast path has taken that route.
@@ -36,6 +37,15 @@ func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailur
 		f := x.awaitHome(ctx, b, x.try(ctx, b, fastFailure))
 		if f == nil {
 			return nil
+		}
+
+		// The node that has just accepted a returning user knows better than the reports that have led the request away from it. This
+		// node may have been the one that was cut off, and its report lags behind its probes.
+		isDown := f.Refusal == session.RefusedDead || f.Refusal == session.RefusedUnhealthy
+		wasBypassed := b.Trace.Returns() && !slices.Contains(tried, named.Node())
+		if isDown && wasBypassed && x.replayable(f) {
+			b.Engine, fastFailure = named, nil
+			continue
 		}
 
 		// The other routes seem to work until their next probes, and an upload could not be repeated once one of them has refused it.

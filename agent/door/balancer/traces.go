@@ -77,13 +77,16 @@ func (lb *Balancer) takesBack(w Request) bool {
 // of every owner that does not respond, because that owner may have a later one.
 func (lb *Balancer) Find(ctx context.Context, s Search) (*session.Found, *page.Problem) {
 	s.began = lb.cfg.Now()
+	avoided := lb.avoidedRoutes(lb.cfg.Directory(), s) // gather skips these, and gossip may report their return meanwhile
 	all, pr := lb.gather(ctx, s)
 	if pr != nil {
 		return nil, pr
 	}
+
 	dir := lb.cfg.Directory()
 	if !slices.ContainsFunc(all, func(f *session.Found) bool { return f.Accepts }) {
-		all = append(all, lb.askAvoided(ctx, dir, s)...)
+		avoided = append(avoided, lb.avoidedRoutes(dir, s)...)
+		all = append(all, lb.askAvoided(ctx, avoided, s)...)
 	}
 	return s.choose(dir, all), nil
 }

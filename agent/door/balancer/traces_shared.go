@@ -47,12 +47,12 @@ func knowsBetter(a, b *session.Found) bool {
 // user waits that long while a node is really down.
 const avoidedGrace = 4
 
-// askAvoided asks the routes that this door has given up, if they are at least half of an engine's. It may then have been this node that
-// was frozen or cut off. It lacks the traces of that time and may take the engines for dead, and users can arrive before gossip notices
-// its return.
-func (lb *Balancer) askAvoided(ctx context.Context, dir *peers.Directory, s Search) []*session.Found {
+// avoidedRoutes returns the nodes that this door has given up, if they are at least half of an engine's routes. It may then have been
+// this node that was frozen or cut off. It lacks the traces of that time and may take the engines for dead, and users can arrive before
+// gossip notices its return. dir may be nil.
+func (lb *Balancer) avoidedRoutes(dir *peers.Directory, s Search) []peer.ID {
 	var nodes []peer.ID
-	for _, all := range dir.Routes {
+	for _, all := range dir.SharedRoutes() {
 		var avoided []peer.ID
 		for _, r := range all {
 			if s.App.Has(r.Engine) && !dir.Departed(r.Node.ID) && lb.cfg.Peers.Avoids(dir, r.Node.ID) {
@@ -63,8 +63,14 @@ func (lb *Balancer) askAvoided(ctx context.Context, dir *peers.Directory, s Sear
 			nodes = append(nodes, avoided...)
 		}
 	}
+	return nodes
+}
+
+// askAvoided returns the traces that the nodes from avoidedRoutes report promptly.
+func (lb *Balancer) askAvoided(ctx context.Context, nodes []peer.ID, s Search) []*session.Found {
 	slices.Sort(nodes)
 	nodes = slices.Compact(nodes)
+
 	ctx, cancel := context.WithTimeout(ctx, avoidedGrace*s.App.Place.AskTimeout)
 	defer cancel()
 	found := make([]*session.Found, len(nodes))

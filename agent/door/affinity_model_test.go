@@ -18,6 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/ending"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -310,7 +311,7 @@ func (m *affinityModel) check(c *modelClient, visits []visit, now time.Time) {
 
 	// The request for a key is a POST. If the door has sent it to the lost node, it must not send it to another one.
 	asksForKey := c.issued && c.key == ""
-	if asksForKey && m.losesNode && first.status >= http.StatusInternalServerError {
+	if asksForKey && m.losesNode && first.status == page.ConnectionLost.Status {
 		return
 	}
 

@@ -71,6 +71,17 @@ func TestKindOfFailureDecidesBetweenRetryMoveAndErrorPage(t *testing.T) {
 	}
 }
 
+func TestRequestThatWasSentToALostOwnerIsReportedAsLost(t *testing.T) {
+	for _, refusal := range []session.Refusal{session.RefusedGone, session.RefusedUnreachable} {
+		for _, opening := range []bool{false, true} {
+			_, got := decide(attempt{Failure: session.Failure{Refusal: refusal, Sent: true}, opening: opening})
+			if got != page.ConnectionLost {
+				t.Errorf("the page after %s with opening=%v is %s, want connection_lost", refusal, opening, got.Code)
+			}
+		}
+	}
+}
+
 // bound opens a session on an engine that is remote for nodes[0].
 func (s *testCluster) bound() (*browser, *node) {
 	s.t.Helper()

@@ -397,7 +397,7 @@ func decide(a attempt) (action, *page.Problem) {
 		return giveUp, a.Final
 	}
 	next, pg := a.nextAction()
-	if a.Sent && pg == page.OwnerUnreachable {
+	if a.Sent && (pg == page.OwnerUnreachable || pg == page.NoEngine) {
 		pg = page.ConnectionLost // the engine may have processed the request
 	}
 	if next != giveUp && !a.replayable {

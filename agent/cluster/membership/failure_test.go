@@ -49,7 +49,8 @@ func TestKilledNodeFailsAndIsAliveAfterRestart(t *testing.T) {
 	}
 }
 
-// The other tests allow for the worst of gossip's random choices, so they would not notice that it had become slow.
+// The other tests allow for the worst of gossip's random choices, so they would not notice that it had become slow. About one
+// sample in fifty exceeds its limit, so a median does so in fewer than one run in a billion.
 func TestGossipIsUsuallyFast(t *testing.T) {
 	bubble(t, 5, func(t *testing.T, c *cluster) {
 		c.settle()
@@ -62,10 +63,17 @@ func TestGossipIsUsuallyFast(t *testing.T) {
 				})
 			}
 		}
-		var reports, failures, restarts []time.Duration
+
+		// The reports are timed before the restarts, because one in six misses a node right after a restart.
+		var reports []time.Duration
+		for cpu := 1; cpu <= 31; cpu++ {
+			time.Sleep(minReportInterval)
+			victim.m.Report(peer.Load{CPUPermille: cpu})
+			reports = append(reports, c.spread("reported", seenAs(func(p peer.Peer) bool { return p.Load.CPUPermille == cpu })))
+		}
+
+		var failures, restarts []time.Duration
 		for range 15 {
-			victim.m.Report(peer.Load{CPUPermille: 1})
-			reports = append(reports, c.spread("reported", seenAs(func(p peer.Peer) bool { return p.Load.CPUPermille == 1 })))
 			victim.kill()
 			failed := seenAs(func(p peer.Peer) bool { return p.Status == peer.StatusFailed })
 			failures = append(failures, c.within(c.failureLimit(), "failed", failed))
@@ -73,6 +81,7 @@ func TestGossipIsUsuallyFast(t *testing.T) {
 			victim.start()
 			restarts = append(restarts, c.settle())
 		}
+
 		checkMedian(t, "spreading a report", reports, 2*time.Second)
 		checkMedian(t, "detecting a failure", failures, 12*time.Second)
 		checkMedian(t, "spreading a restart", restarts, time.Second)

@@ -217,3 +217,24 @@ func TestServersCertificateWarnsBeforeItExpires(t *testing.T) {
 		c.Node(1).expectWarning("less than 14 days before", "certificate_ends/wiki", api.SeverityWarning)
 	})
 }
+
+func TestUserLeavesADeadServerThatOnlyALostNodeFoundWorking(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 2)
+		c.share()
+		door, lost := c.Node(1), c.Node(2)
+		b := c.userOn("wiki", door)
+
+		c.Net.Isolate(lost.Host)
+		time.Sleep(time.Minute)
+		c.servers[0].down()
+		time.Sleep(time.Minute)
+
+		began := time.Now()
+		c.wantServer("after its server has died", b, "wiki-2")
+		if took, hold := time.Since(began), fsm.SessionHold.Default(); took > hold {
+			t.Errorf("the move took %v, want at most the hold of %v", took, hold)
+		}
+	})
+}

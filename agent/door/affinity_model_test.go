@@ -99,6 +99,7 @@ type visitor struct {
 // visit is what a visitor saw.
 type visit struct {
 	status          int
+	problem         string // the code of the door's error page
 	engine, session string
 }
 
@@ -127,7 +128,7 @@ func (v *visitor) send(s *testCluster, door *node, method, path string, body io.
 	defer resp.Body.Close()
 	v.keep(resp)
 	text, _ := io.ReadAll(resp.Body) // a short body fails the comparison
-	out := visit{status: resp.StatusCode}
+	out := visit{status: resp.StatusCode, problem: resp.Header.Get(page.HeaderError)}
 	out.engine, out.session, _ = strings.Cut(string(text), " ")
 	return out
 }
@@ -311,7 +312,7 @@ func (m *affinityModel) check(c *modelClient, visits []visit, now time.Time) {
 
 	// The request for a key is a POST. If the door has sent it to the lost node, it must not send it to another one.
 	asksForKey := c.issued && c.key == ""
-	if asksForKey && m.losesNode && first.status == page.ConnectionLost.Status {
+	if asksForKey && m.losesNode && first.problem == page.ConnectionLost.Code {
 		return
 	}
 

@@ -21,7 +21,6 @@ func (d *Door) routes() routes.Table { return d.cfg.Directory().SharedRoutes() }
 // tryRoutes makes one attempt on b's engine, through as many nodes as that takes. It leaves the last route in x.engine.
 func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailure *session.Failure) *session.Failure {
 	x.history = nil
-	named := b.Engine
 	if fastFailure == nil {
 		b.Engine = x.firstRoute(ctx, b)
 	} else if own := x.d.ownRoute(x.directory(), b.Engine, x.set); own != "" { // The fast path has taken that route.
@@ -37,15 +36,6 @@ func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailur
 		f := x.awaitHome(ctx, b, x.try(ctx, b, fastFailure))
 		if f == nil {
 			return nil
-		}
-
-		// The node that has just accepted a returning user knows better than the reports that have led the request away from it. This
-		// node may have been the one that was cut off, and its report lags behind its probes.
-		isDown := f.Refusal == session.RefusedDead || f.Refusal == session.RefusedUnhealthy
-		wasBypassed := b.Trace.Returns() && !slices.Contains(tried, named.Node())
-		if isDown && wasBypassed && x.replayable(f) {
-			b.Engine, fastFailure = named, nil
-			continue
 		}
 
 		// The other routes seem to work until their next probes, and an upload could not be repeated once one of them has refused it.
@@ -65,13 +55,47 @@ func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailur
 		}
 		if !mayReroute(f, x.spare) || !x.replayable(f) {
 			x.spare = nil
-			if awaited {
-				return f
+			if !awaited {
+				f = x.awaitEngine(ctx, b, f)
 			}
-			return x.awaitEngine(ctx, b, f)
+			return x.tryLastRoute(ctx, b, f, tried)
 		}
 		b.Engine, fastFailure = x.spare.Engine, nil
 	}
+}
+
+// tryLastRoute makes one more attempt if f would take a user from a shared engine that worked at another node's last report. It does so
+// even if this door has given that node up, because this node may be the one that was cut off. It then takes both the engine and the other
+// node for lost, and users can arrive before probes and gossip notice its return. f may be nil.
+func (x *exchange) tryLastRoute(ctx context.Context, b balancer.Binding, f *session.Failure, tried []peer.ID) *session.Failure {
+	if f == nil || b.Opening() || !x.replayable(f) {
+		return f
+	}
+	staysDead := f.Refusal == session.RefusedDead && f.DeadFor >= x.set.Place.FailAfter
+	if !staysDead && f.Refusal != session.RefusedUnhealthy {
+		return f
+	}
+
+	dir := x.directory()
+	all := dir.SharedRoutes()[b.Engine.Name()]
+	i := slices.IndexFunc(all, func(r routes.Route) bool {
+		return r.Works() && !dir.Departed(r.Node.ID) && !slices.Contains(tried, r.Node.ID)
+	})
+	if i < 0 {
+		return f
+	}
+
+	refusedBy := x.engine
+	b.Engine = all[i].Engine
+	x.engine = b.Engine
+	x.d.noteToken(x.req, b.Session, b.Engine)
+	last := x.awaitHome(ctx, b, x.try(ctx, b, nil))
+	if last == nil || !mayReroute(last, &all[i]) || !x.replayable(last) {
+		return last
+	}
+
+	x.engine = refusedBy // The first failure is the reason for the move.
+	return f
 }
 
 // nextRoute returns the best route to x.engine through a node that has not been tried, or nil.

@@ -1,7 +1,6 @@
 package door
 
 import (
-	"fmt"
 	"net/http"
 	"testing"
 	"testing/synctest"
@@ -38,42 +37,61 @@ func shareEngine(dir *peers.Directory) {
 	dir.Engines = []placement.Candidate{dir.Shared[owner]}
 }
 
-// A node that was cut off takes both the server and the other node for lost, and its own report may not say so yet. Gossip can report the
-// other node's return at any point of the request, so the test tries each reading of the directory.
-func TestReturningUserKeepsSharedServerAtANodeThatWasCutOff(t *testing.T) {
-	for returnsAt := range 40 {
-		t.Run(fmt.Sprint("reading=", returnsAt), func(t *testing.T) {
-			affinityBubble(t, 2, func(s *testCluster) {
-				cutOff, other := s.nodes[0], s.nodes[1]
-				s.mu.Lock()
-				s.editDirectory = shareEngine
-				s.mu.Unlock()
-
-				v := &visitor{key: "chosen", program: true}
-				v.get(s, cutOff)
-				v.get(s, cutOff)
-				time.Sleep(4 * testIdle)
-
-				s.freezeReports()
-				synctest.Wait() // Periodic jobs read the directory too.
-				cutOff.engine.setHealth(peer.Unhealthy)
-				readings := 0
-				s.mu.Lock()
-				s.editDirectory = func(dir *peers.Directory) {
-					if info := dir.Nodes[other.id]; readings < returnsAt {
-						info.Status = peer.StatusFailed
-						dir.Nodes[other.id] = info
-					}
-					readings++
-					shareEngine(dir)
-				}
-				s.mu.Unlock()
-
-				got := v.get(s, cutOff)
-				if got.status != http.StatusOK || got.engine != other.name {
-					t.Errorf("the user got %v, want the server's response through %s", got, other.name)
-				}
-			})
+// A node that was cut off takes both the server and the other node for lost. Gossip can report the other node's return at any point of a
+// request, so the test tries each reading of the directory.
+func TestUserKeepsSharedServerAtANodeThatWasCutOff(t *testing.T) {
+	for name, tt := range map[string]cutOffCase{
+		"the node's report lags behind its probes": {health: peer.Unhealthy, idle: 4 * testIdle},
+		"the server may be restarting":             {health: peer.Dead, idle: 4 * testIdle},
+		"the session is open":                      {health: peer.Dead, idle: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for returnsAt, isWithin := 0, true; isWithin && !t.Failed(); returnsAt++ {
+				affinityBubble(t, 2, func(s *testCluster) { isWithin = tt.try(s, returnsAt) })
+			}
 		})
 	}
+}
+
+type cutOffCase struct {
+	health peer.Health   // of the server, according to the node that was cut off
+	idle   time.Duration // of the user
+}
+
+// try lets gossip report the other node's return at a reading of the directory. It reports whether the request has lasted until then.
+func (c cutOffCase) try(s *testCluster, returnsAt int) bool {
+	cutOff, other := s.nodes[0], s.nodes[1]
+	s.change(func(set *Settings) { set.Place.FailAfter = enginePause })
+	s.mu.Lock()
+	s.editDirectory = shareEngine
+	s.mu.Unlock()
+
+	v := &visitor{key: "chosen", program: true}
+	v.get(s, cutOff)
+	v.get(s, cutOff)
+	time.Sleep(c.idle)
+
+	s.freezeReports()
+	synctest.Wait() // Periodic jobs read the directory too.
+	cutOff.engine.setHealth(c.health)
+
+	readings := 0
+	s.mu.Lock()
+	s.editDirectory = func(dir *peers.Directory) {
+		if info := dir.Nodes[other.id]; readings < returnsAt {
+			info.Status = peer.StatusFailed
+			dir.Nodes[other.id] = info
+		}
+		readings++
+		shareEngine(dir)
+	}
+	s.mu.Unlock()
+
+	if got := v.get(s, cutOff); got.status != http.StatusOK || got.engine != other.name {
+		s.t.Errorf("with the return at reading %d, the user got %v, want the server's response through %s", returnsAt, got, other.name)
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return returnsAt < readings
 }

@@ -50,7 +50,7 @@ func TestKilledNodeFailsAndIsAliveAfterRestart(t *testing.T) {
 }
 
 // The other tests allow for the worst of gossip's random choices, so they would not notice that it had become slow. About one
-// sample in fifty exceeds its limit, so a median does so in fewer than one run in a billion.
+// sample in fifty exceeds its limit, so the test checks medians.
 func TestGossipIsUsuallyFast(t *testing.T) {
 	bubble(t, 5, func(t *testing.T, c *cluster) {
 		c.settle()

@@ -77,20 +77,19 @@ func (x *exchange) tryLastRoute(ctx context.Context, b balancer.Binding, f *sess
 	}
 
 	dir := x.directory()
-	all := dir.SharedRoutes()[b.Engine.Name()]
-	i := slices.IndexFunc(all, func(r routes.Route) bool {
-		return r.Works() && !dir.Departed(r.Node.ID) && !slices.Contains(tried, r.Node.ID)
+	route := dir.SharedRoutes().LastWorking(b.Engine.Name(), func(node peer.ID) bool {
+		return dir.Departed(node) || slices.Contains(tried, node)
 	})
-	if i < 0 {
+	if route == nil {
 		return f
 	}
 
 	refusedBy := x.engine
-	b.Engine = all[i].Engine
+	b.Engine = route.Engine
 	x.engine = b.Engine
 	x.d.noteToken(x.req, b.Session, b.Engine)
 	last := x.awaitHome(ctx, b, x.try(ctx, b, nil))
-	if last == nil || !mayReroute(last, &all[i]) || !x.replayable(last) {
+	if last == nil || !mayReroute(last, route) || !x.replayable(last) {
 		return last
 	}
 

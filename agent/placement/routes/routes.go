@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"slices"
+	"time"
 
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -27,6 +28,8 @@ type Route struct {
 	Status peer.Status
 	Active bool            // the node is not draining, on standby or stopping
 	Load   peer.EngineLoad // the node's last report; zero if there is none
+
+	Received time.Time // when that report arrived
 }
 
 // Reported reports whether the node has reported on the engine.
@@ -75,7 +78,7 @@ func Build(engines []fsm.SharedEngine, nodes []*fsm.Node, gossip func(peer.ID) p
 			}
 			all = append(all, Route{
 				Engine: peer.MakeEngineID(n.ID, e.Name), Node: n, Boot: p.Boot, Status: cmp.Or(p.Status, peer.StatusUnknown), Load: load,
-				Active: n.State == peer.StateActive && p.Load.Refuses != peer.RefusesStopping,
+				Active: n.State == peer.StateActive && p.Load.Refuses != peer.RefusesStopping, Received: p.Load.Received,
 			})
 		}
 		slices.SortFunc(all, compare)
@@ -147,6 +150,21 @@ func (t Table) Through(node peer.ID, name string) peer.EngineID {
 // WorksElsewhere reports whether a live node other than the given one reaches an engine.
 func (t Table) WorksElsewhere(name string, node peer.ID) bool {
 	return slices.ContainsFunc(t[name], func(r Route) bool { return r.Node.ID != node && !r.Gone() && r.Works() })
+}
+
+// LastWorking returns the route that has most recently reported an engine as working, even if its node has failed since, or nil. It leaves
+// out the nodes for which skipped returns true.
+func (t Table) LastWorking(name string, skipped func(peer.ID) bool) *Route {
+	var last *Route
+	all := t[name]
+	for i := range all {
+		r := &all[i]
+		isLater := last == nil || r.Received.After(last.Received)
+		if isLater && r.Works() && !skipped(r.Node.ID) {
+			last = r
+		}
+	}
+	return last
 }
 
 // Detour returns the route that a session should take instead of e, or nil if it should stay with e. avoided reports whether the caller

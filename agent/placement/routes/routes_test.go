@@ -25,6 +25,8 @@ func tableOf(descriptions ...string) Table {
 				p.Status = peer.Status(word)
 			case "dead", "unhealthy":
 				e.Health = peer.Health(word)
+			case "later":
+				p.Load.Received = time.Unix(2, 0)
 			case "busy":
 				e.Health, e.Busy = peer.Unhealthy, true
 			case "draining":
@@ -47,6 +49,27 @@ func tableOf(descriptions ...string) Table {
 	}
 	engines := []fsm.SharedEngine{{Name: "e", Application: &fsm.Application{EngineURLs: []string{"url"}}}}
 	return Build(engines, nodes, func(id peer.ID) peer.Peer { return gossip[id] })
+}
+
+func TestLastWorkingRouteHasTheLatestGoodReport(t *testing.T) {
+	for _, tt := range []struct {
+		routes  []string
+		skipped peer.ID
+		want    peer.EngineID
+	}{
+		{[]string{"dead later", "failed", "failed later"}, "", "c/e"},
+		{[]string{"dead later", "failed later", "failed"}, "", "b/e"},
+		{[]string{"dead later", "failed later", "failed"}, "b", "c/e"},
+		{[]string{"dead", "failed unhealthy"}, "", ""},
+	} {
+		var got peer.EngineID
+		if r := tableOf(tt.routes...).LastWorking("e", func(node peer.ID) bool { return node == tt.skipped }); r != nil {
+			got = r.Engine
+		}
+		if got != tt.want {
+			t.Errorf("the last working route among %q, without %q, is %q, want %q", tt.routes, tt.skipped, got, tt.want)
+		}
+	}
 }
 
 func TestOwnerIsTheNodeWithTheMildestDrawback(t *testing.T) {

@@ -3,6 +3,7 @@ package clustertest
 import (
 	"crypto/tls"
 	"encoding/base64"
+	"fmt"
 	"io"
 	"log"
 	"math"
@@ -79,6 +80,29 @@ func TestShortRestartOfTheLastServerCostsNoRequest(t *testing.T) {
 			requests.Wait()
 		})
 	}
+}
+
+func TestReturningUsersKeepTheirServerDuringItsRestart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 2)
+		c.spec.Settings = map[string]string{"session.idle_timeout": "30s"}
+		c.share()
+		var users []browser
+		for i := range 40 {
+			users = append(users, c.userOn("wiki", c.Node(1+i%2)))
+		}
+		time.Sleep(time.Minute)
+
+		c.servers[0].down()
+		time.AfterFunc(1500*time.Millisecond, c.servers[0].up)
+		var requests sync.WaitGroup
+		for i, b := range users {
+			requests.Go(func() { c.wantServer(fmt.Sprint(60*i, " ms after the server's stop"), b, "wiki") })
+			time.Sleep(60 * time.Millisecond)
+		}
+		requests.Wait()
+	})
 }
 
 func TestNewUsersStopWaitingForAServerThatStaysDown(t *testing.T) {

@@ -112,11 +112,21 @@ const restartInterval = 200 * time.Millisecond
 
 // interval returns the pause until the next probe. It is short while users wait for the engine's restart.
 func (m healthState) interval(now time.Time, t Timing) time.Duration {
-	usersWait := m.health != peer.Healthy && now.Sub(m.died) < t.FailAfter+time.Second
-	if usersWait {
+	if m.restarting(now, t) {
 		return min(t.Interval, restartInterval)
 	}
 	return t.Interval
+}
+
+func (m healthState) restarting(now time.Time, t Timing) bool {
+	return m.health != peer.Healthy && now.Sub(m.died) < t.FailAfter+time.Second
+}
+
+// Restarting reports whether the engine has died so recently that its users wait for it, and is not healthy again yet.
+func (e *Engine) Restarting() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.state.restarting(e.now(), e.timing)
 }
 
 // longSilent reports whether the engine's machine has been unreachable for so long that it counts as gone.

@@ -427,6 +427,9 @@ func (o *Owner) closed(e *LocalEngine, trace TraceState) Refusal {
 		return RefusedDraining
 	case health == peer.Dead:
 		return RefusedDead
+	// A restarted engine needs several probes to become healthy. It serves its open sessions meanwhile, and so its returning users too.
+	case health != peer.Healthy && trace.Returns() && e.restarting():
+		return ""
 	case health != peer.Healthy:
 		return RefusedUnhealthy
 	}

@@ -53,6 +53,16 @@ type Starter interface {
 	Starting() bool
 }
 
+// Restarter is an Engine that can tell whether it has died so recently that its users wait for it.
+type Restarter interface {
+	Restarting() bool
+}
+
+func (e *LocalEngine) restarting() bool {
+	r, canTell := e.Engine.(Restarter)
+	return canTell && r.Restarting()
+}
+
 // Find returns the trace with the given name, or nil. replace means that the session's browser has lost its cookie. If the session is
 // idle, it then expires rather than give its user two places on a full engine.
 func (o *Owner) Find(name affinity.Name, replace bool) *Found {

@@ -48,6 +48,9 @@ func (h *Handle) Responds() bool { return h.current.Load().Responds() }
 // Starting implements session.Starter.
 func (h *Handle) Starting() bool { return h.current.Load().Status().Err == engine.NotProbed }
 
+// Restarting implements session.Restarter.
+func (h *Handle) Restarting() bool { return h.current.Load().Restarting() }
+
 // Isolates implements session.Isolating.
 func (h *Handle) Isolates() bool { return h.current.Load().Status().Listing.Hash != 0 }
 

@@ -236,6 +236,13 @@ func TestReleasedCommandEncodingsDoNotChange(t *testing.T) {
 	}
 	path := filepath.Join(levelDir(FeatureLevel), "commands.golden")
 	added := strings.Join(slices.DeleteFunc(lines, func(line string) bool { return slices.Contains(frozen, line) }), "")
+	if !levelIsOpen() {
+		if added != "" {
+			t.Errorf("these encodings are new:\n%s%s", added, advice(path))
+		}
+		return
+	}
+
 	if testkit.Updating() && !t.Failed() {
 		writeGolden(t, path, []byte(added))
 	}

@@ -65,6 +65,11 @@ func frozenSums() map[string]string {
 		"level-14/end.snapshot.gz":      "1612d7579e4a435337216db907579c921ab5c30e6990ce16771db4ff2c078249",
 		"level-14/log.golden":           "bd20137253b0b8981adaab87ddf25e547c275eb95097e99fb0db4b58728cd349",
 		"level-14/rejections.golden":    "d6ef8409a08cfc4d3a25be70551dc28ded29c44444f582c81d65a73adb64ac92",
+		"level-15/commands.golden":      "4270fe972aeebb0a4f4c67b2eba1d41c83983c3053c8da64c95479bf1a7c1912",
+		"level-15/decisions.golden":     "546ef5c69facaa365786b8c36e5fb5a1f8d3f6ded94f27ad1c6573befca12231",
+		"level-15/end.snapshot.gz":      "d3744eaa824aff8fac48b9460dd155fbdaf3e065cdddca85efdef9a0e2ee6b28",
+		"level-15/log.golden":           "51a62846f1de521b3dc7f2339bb2d17c9021016fe1cecb51a74f989ae678c976",
+		"level-15/rejections.golden":    "f1e1362057fd13246d118f49693ada814223ff4794632fb70abb59fe0b0dca4e",
 		"snapshot-level-2.golden":       "048307a5062b7393026730ec7865ac5d1df925fc8678db8674a6604dbdc1770f",
 		"snapshot.golden":               "50ab2990df39506e9018fb280ff703c426570aa0dfde80ddedb1fff087e46651",
 		"level-9/rejections.golden":     "ee35e3967f70ddb2012267a8d32418d56d3a3181b7637ff23184d80a0cdb30f4",
@@ -128,9 +133,12 @@ func TestReleasedFilesAreFrozen(t *testing.T) {
 	}
 }
 
-func TestOnlyOneFeatureLevelIsUnreleased(t *testing.T) {
-	if want := released.Latest().Level + 1; FeatureLevel != want {
-		t.Errorf("FeatureLevel is %d, want %d: all changes since the last release share the level after it", FeatureLevel, want)
+// levelIsOpen reports whether FeatureLevel is unreleased, so that -update may rewrite its golden files.
+func levelIsOpen() bool { return FeatureLevel > released.Latest().Level }
+
+func TestAtMostOneFeatureLevelIsUnreleased(t *testing.T) {
+	if last := released.Latest().Level; FeatureLevel != last && FeatureLevel != last+1 {
+		t.Errorf("FeatureLevel is %d, want %d or %d: all changes since the last release share one level", FeatureLevel, last, last+1)
 	}
 }
 
@@ -138,8 +146,9 @@ func TestOnlyOneFeatureLevelIsUnreleased(t *testing.T) {
 // golden logs cannot provoke all of them. To improve the wording of a rejection, add to plainPhrases.
 func TestReleasedRejectionTextsDoNotChange(t *testing.T) {
 	got := rejections(t)
-	if testkit.Updating() {
-		writeGolden(t, filepath.Join(levelDir(FeatureLevel), "rejections.golden"), []byte(strings.Join(got, "")))
+	newest := filepath.Join(levelDir(FeatureLevel), "rejections.golden")
+	if testkit.Updating() && levelIsOpen() {
+		writeGolden(t, newest, []byte(strings.Join(got, "")))
 	}
 	paths, err := filepath.Glob(filepath.Join("testdata", "level-*", "rejections.golden"))
 	testkit.OK(t, err)
@@ -151,9 +160,9 @@ func TestReleasedRejectionTextsDoNotChange(t *testing.T) {
 			}
 		}
 		for _, line := range got {
-			if !isFrozen(path) && !slices.Contains(want, line) {
+			if path == newest && !slices.Contains(want, line) {
 				t.Errorf("%s: this rejection is new:\n%sMake sure that a cluster below feature level %d never returns it. %s",
-					path, line, FeatureLevel, advice(path))
+					path, line, released.Latest().Level+1, advice(path))
 			}
 		}
 	}

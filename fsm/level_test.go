@@ -30,7 +30,7 @@ import (
 //	snapshot FILE                 the state now equals the contents of that file
 //
 // The files of released levels are frozen (see frozen_test.go). -update rewrites only those of the unreleased level. Add
-// new kinds of commands and changed decisions to TestLevel15CommandsGiveTheirRecordedResults.
+// new kinds of commands and changed decisions to the test of that level, as docs/dev/state.md describes.
 
 // recorder is a state that records its entries and results in the format of log.golden.
 type recorder struct {
@@ -186,12 +186,14 @@ func (r *recorder) golden() string {
 	return string(b)
 }
 
-// keep writes the log and its snapshots.
+// keep writes the log and its snapshots with -update, unless their level is released.
 func (r *recorder) keep() {
-	if r.t.Failed() {
+	path := filepath.Join(r.dir, "log.golden")
+	if !testkit.Updating() || isFrozen(path) || r.t.Failed() {
 		return
 	}
-	writeGolden(r.t, filepath.Join(r.dir, "log.golden"), []byte(r.log.String()))
+
+	writeGolden(r.t, path, []byte(r.log.String()))
 	for file, b := range r.files {
 		var packed bytes.Buffer
 		w, err := gzip.NewWriterLevel(&packed, gzip.BestCompression)

@@ -3,9 +3,9 @@ package fsm
 // FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
 // nodes support it.
 //
-// Levels up to 14 are released and must never change. Level 15 is not released, and all new work shares it. Any change
-// to what Apply decides, including a default, a limit or the text of a rejection, must take effect only if the cluster
-// is at level 15. Otherwise old and new nodes diverge during a rolling upgrade.
+// Levels up to 15 are released and must never change. Any change to what Apply decides, including a default, a limit or
+// the text of a rejection, must raise this constant to 16, and take effect only if the cluster is at that level.
+// Otherwise old and new nodes diverge during a rolling upgrade.
 const FeatureLevel = 15
 
 // Each constant is the first feature level that has a feature. laterSpecs lists the levels of settings. A change that only affects

@@ -74,7 +74,14 @@ func TestDataDirectoriesOfEveryReleaseOpen(t *testing.T) {
 		u.readsSnapshots(ctx)
 		u.restart(ctx, u.new, u.Agents...)
 		u.check(ctx, u.Agents[0], fsm.FeatureLevel)
-		u.canGoBack(ctx)
+		if u.release.Level < fsm.FeatureLevel {
+			u.canGoBack(ctx)
+			return
+		}
+
+		// The level has not risen, so the release must still open the data directories.
+		u.restart(ctx, u.old, u.Agents...)
+		u.check(ctx, u.Agents[0], fsm.FeatureLevel)
 	})
 }
 

@@ -21,6 +21,7 @@ type Release struct {
 // All returns the releases, newest first. Users must be able to upgrade from each of them, one node at a time.
 func All() []Release {
 	return []Release{
+		{Commit: "89be6025a125b016ea6cb31081c64f7dd2d6c87a", Level: 15},
 		{Commit: "8c84cfa47a8cbd176099153c4a98949bb0f60a04", Level: 14},
 		{Commit: "2cc78eb7655cb5234a6c048af614fb1b47bb5851", Level: 13},
 		{Commit: "16ee4110ff5dd9c149a5e83e9dcbf5b29e6bca45", Level: 12},

@@ -102,6 +102,8 @@ type fakeCluster struct {
 	keys    map[[32]byte]int // requests by public key
 	refuse  []*JoinError     // errors with which to reject the next requests
 	distort func(*JoinAnswer)
+
+	refuseAfter time.Duration // how long each of those rejections takes
 }
 
 func newFakeCluster(t *testing.T, uuid, name string) *fakeCluster {
@@ -129,6 +131,7 @@ func (c *fakeCluster) admit(_ context.Context, r JoinRequest, _ net.Addr) (JoinA
 	if len(c.refuse) > 0 {
 		e := c.refuse[0]
 		c.refuse = c.refuse[1:]
+		time.Sleep(c.refuseAfter)
 		return JoinAnswer{}, e
 	}
 	if hash := c.token.Hash(); !r.MatchHash(hash[:]) {

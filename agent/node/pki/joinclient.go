@@ -190,6 +190,7 @@ const (
 	joinDialTimeout = 5 * time.Second // including the TLS handshake
 	// joinReplyTimeout covers all of the responding node's own deadlines.
 	joinReplyTimeout = joinReadTimeout + joinAnswerTimeout + joinWriteTimeout
+	promptReply      = 5 * time.Second // a small part of the skew that the cluster allows
 	maxChain         = 4
 	maxRoots         = 8
 )
@@ -205,10 +206,12 @@ func (j *joiner) joinServer(ctx context.Context, addr string) (Node, JoinAnswer,
 
 	r := j.request
 	r.Time = j.cfg.Now().UTC()
-	_ = conn.SetDeadline(time.Now().Add(joinReplyTimeout))
+	sent := time.Now()
+	_ = conn.SetDeadline(sent.Add(joinReplyTimeout))
 	if err := writeFrame(conn, r); err != nil {
 		return Node{}, JoinAnswer{}, err
 	}
+
 	var reply joinReply
 	if err := readFrame(conn, &reply); err != nil {
 		if errors.Is(err, io.EOF) {
@@ -217,8 +220,9 @@ func (j *joiner) joinServer(ctx context.Context, addr string) (Node, JoinAnswer,
 		return Node{}, JoinAnswer{}, err
 	}
 	if reply.Error != nil {
-		return Node{}, JoinAnswer{}, reply.Error
+		return Node{}, JoinAnswer{}, explainRefusal(reply.Error, time.Since(sent))
 	}
+
 	if reply.Answer == nil {
 		return Node{}, JoinAnswer{}, fmt.Errorf("%w: it is empty", ErrBadAnswer)
 	}
@@ -227,6 +231,15 @@ func (j *joiner) joinServer(ctx context.Context, addr string) (Node, JoinAnswer,
 		return Node{}, JoinAnswer{}, fmt.Errorf("%w: %w", ErrBadAnswer, err)
 	}
 	return node, *reply.Answer, nil
+}
+
+// explainRefusal returns the error for a refusal that arrived after the given wait. The cluster compares the clocks when it reaches the
+// request, so the wait counts as skew. Only a prompt refusal proves that a clock is wrong.
+func explainRefusal(refused *JoinError, waited time.Duration) error {
+	if refused.Code == JoinClockSkew && waited > promptReply {
+		return errors.New("the cluster responded too slowly to check this machine's clock")
+	}
+	return refused
 }
 
 // dial connects to a node and verifies that it belongs to the token's cluster. It also returns that cluster's CA.
@@ -289,6 +302,14 @@ func explainHandshake(err error) error {
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
 	if notTLS || transport.IsAlert(err) {
 		return fmt.Errorf("%w: %w", ErrNotClusterPort, err)
+	}
+
+	// A port closes a connection from another network without a word. The cause is left out, because it varies and has the local
+	// port, so the user would get a new line for each attempt.
+	op, isNetwork := errors.AsType[*net.OpError](err)
+	if errors.Is(err, io.EOF) || isNetwork && !op.Timeout() {
+		return errors.New("the node closed or reset the connection: if it is running, check that the setting cluster.allow_networks " +
+			"includes this machine's address")
 	}
 	return fmt.Errorf("TLS handshake: %w", err)
 }

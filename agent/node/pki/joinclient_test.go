@@ -458,3 +458,39 @@ func TestJoinRejectsForgedOrIncompleteResponses(t *testing.T) {
 		})
 	}
 }
+
+func TestJoinBlamesTheClockOnlyAfterAPromptRefusal(t *testing.T) {
+	for wait, wantJoined := range map[time.Duration]bool{0: false, promptReply: false, promptReply + time.Second: true} {
+		testJoin(t, func(t *testing.T, l *joinTest) {
+			c := newFakeCluster(t, testCluster, "paris")
+			c.refuse = []*JoinError{{Code: JoinClockSkew, Message: "the clock differs"}}
+			c.refuseAfter = wait
+			c.serve(l.ctx, l.server, &l.wg)
+
+			_, _, err := Join(l.ctx, l.config(c.token, "alpha"))
+			if joined := err == nil; joined != wantJoined {
+				t.Errorf("Join after a refusal that took %v = %v, want joined = %v", wait, err, wantJoined)
+			}
+		})
+	}
+}
+
+func TestJoinThatIsCutOffNamesTheAllowedNetworksOnce(t *testing.T) {
+	for name, end := range map[string]func(*joinTest){
+		"closed": func(*joinTest) {},
+		"reset":  func(l *joinTest) { l.net.Break(l.server, l.joiner) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			testJoin(t, func(t *testing.T, l *joinTest) {
+				c := newFakeCluster(t, testCluster, "paris")
+				impostor(l, func(net.Conn) { end(l) }, c)
+
+				_, _, err := Join(l.ctx, l.config(c.token, "alpha"))
+				testkit.OK(t, err)
+				if all := strings.Join(l.progress, "\n"); strings.Count(all, "cluster.allow_networks") != 1 {
+					t.Errorf("the progress messages are %q, want one that names cluster.allow_networks", all)
+				}
+			})
+		})
+	}
+}

@@ -359,3 +359,24 @@ func TestNodesThatCannotReachEachOtherStayAliveThroughOthers(t *testing.T) {
 		})
 	}
 }
+
+// memberlist still counts the earlier boot as a node, and would wait over eleven seconds for it to confirm the suspicion.
+func TestSuspicionAmongThreeNodesIsNotLongerAfterARestart(t *testing.T) {
+	bubble(t, 3, func(t *testing.T, c *cluster) {
+		c.settle()
+		nd, victim := c.nodes[0], c.nodes[2]
+		victim.kill()
+		victim.boot++
+		victim.start()
+		c.settle()
+
+		victim.kill()
+		c.within(c.failureLimit(), "suspect", func() bool { return nd.status(victim) != peer.StatusAlive })
+		c.within(smallSuspicion+2*idleInterval, "failed", func() bool { return nd.status(victim) == peer.StatusFailed })
+		failed, _ := nd.m.Peer(victim.id)
+		time.Sleep(time.Minute)
+		if p, _ := nd.m.Peer(victim.id); p.Status != peer.StatusFailed || !p.Since.Equal(failed.Since) {
+			t.Errorf("the node is %s since %v, want failed since %v", p.Status, p.Since, failed.Since)
+		}
+	})
+}

@@ -152,6 +152,7 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	}
 	last := m.Peers()
 	next := merge(last, seen, m.reports.load, m.cfg.Now())
+	failUnconfirmed(last, next, m.cfg.Now())
 	keepSuspect(last, next, m.cfg.Delayed)
 	if equalPeers(last, next) {
 		return nil

@@ -51,6 +51,40 @@ func smoothedStatus(old peer.Peer, is peer.Status, now time.Time) peer.Status {
 	return is
 }
 
+// smallSuspicion is how long memberlist suspects a node in a cluster that has too few nodes to confirm a suspicion twice, which is one of
+// up to smallCluster nodes.
+const (
+	smallSuspicion = 4 * probeInterval
+	smallCluster   = 3
+)
+
+// failUnconfirmed marks the peers in next as failed that a small cluster has suspected for smallSuspicion. For about a minute after a
+// restart, memberlist counts the earlier boot as a further node. It then waits three times as long, for a confirmation that cannot come.
+func failUnconfirmed(last, next []peer.Peer, now time.Time) {
+	nodes := 0
+	for _, p := range next {
+		if p.Status != peer.StatusLeft {
+			nodes++
+		}
+	}
+	if nodes > smallCluster {
+		return
+	}
+
+	for i, p := range next {
+		old, _ := findPeer(last, p.ID)
+		switch {
+		case p.Status != peer.StatusSuspect || old.Boot != p.Boot:
+		case old.Status == peer.StatusFailed: // memberlist's suspicion has not ended yet
+			next[i].Status = old.Status
+			next[i].Since = old.Since
+		case now.Sub(p.Since) >= smallSuspicion:
+			next[i].Status = peer.StatusFailed
+			next[i].Since = now
+		}
+	}
+}
+
 // keepSuspect undoes the step from suspect to failed in next for the peers that are only delayed.
 func keepSuspect(last, next []peer.Peer, delayed func(peer.ID) bool) {
 	for i, p := range next {

@@ -104,3 +104,29 @@ func TestTransitionsReportChangesAndStaleConnections(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyASmallClusterEndsASuspicionItself(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for name, tc := range map[string]struct {
+		nodes   int
+		was, is peer.Status
+		lasted  time.Duration
+		want    peer.Status
+	}{
+		"three nodes":       {3, peer.StatusSuspect, peer.StatusSuspect, smallSuspicion, peer.StatusFailed},
+		"a short suspicion": {3, peer.StatusSuspect, peer.StatusSuspect, smallSuspicion - 1, peer.StatusSuspect},
+		"four nodes":        {4, peer.StatusSuspect, peer.StatusSuspect, time.Minute, peer.StatusSuspect},
+		"still suspected":   {3, peer.StatusFailed, peer.StatusSuspect, 0, peer.StatusFailed},
+		"a late refutation": {3, peer.StatusFailed, peer.StatusAlive, 0, peer.StatusAlive},
+	} {
+		last, next := alivePeers(tc.nodes), alivePeers(tc.nodes)
+		last[0].Status = tc.was
+		next[0].Status = tc.is
+		next[0].Since = now.Add(-tc.lasted)
+
+		failUnconfirmed(last, next, now)
+		if next[0].Status != tc.want {
+			t.Errorf("%s: the node is %s, want %s", name, next[0].Status, tc.want)
+		}
+	}
+}

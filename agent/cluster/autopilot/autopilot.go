@@ -131,8 +131,11 @@ func (a *Autopilot) takeStep(ctx context.Context) error {
 
 // dropRemoved removes Raft members that are no longer in the node table. They have normally been demoted already. If the leader
 // itself was removed, it transfers leadership.
-func (a *Autopilot) dropRemoved(ctx context.Context, view fsm.View) (bool, error) {
+func (a *Autopilot) dropRemoved(ctx context.Context, _ fsm.View) (bool, error) {
+	// A joining node gets its row before it becomes a member. The state is read last, or such a node could seem to be removed.
 	st := a.store.Status()
+	view := a.store.View()
+
 	for _, id := range slices.Concat(st.Voters, st.Nonvoters) {
 		if view.Node(id) != nil {
 			continue

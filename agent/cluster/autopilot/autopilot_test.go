@@ -271,3 +271,22 @@ func TestStandbyDoesNotReplaceNodeThatStillResponds(t *testing.T) {
 		})
 	}
 }
+
+func TestNodeThatJoinsDuringAStepIsNotTakenForRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newVoters(t, 1)
+		v.hosts[voterID(1)] = v.net.Host("n1", "10.0.0.2")
+		store := v.stores[0]
+		n := node.New(voterID(0), fsm.View{}, time.Now, zerolog.Nop())
+		a := newAutopilot(Config{Node: n, Store: store, Nodes: unseen{}, Started: time.Now()})
+		before := store.View()
+
+		_, err := store.Apply(t.Context(), fsm.Proposal{Command: &fsm.AdmitNode{TokenID: "jjjj", Node: voterRow(1)}})
+		testkit.OK(t, err)
+		testkit.OK(t, store.AddNonvoter(t.Context(), voterID(1)))
+
+		if dropped, err := a.dropRemoved(t.Context(), before); dropped || err != nil {
+			t.Errorf("dropRemoved = %v, %v; want the new node to stay", dropped, err)
+		}
+	})
+}

@@ -104,6 +104,7 @@ type Agent struct {
 	certificate *member.Certificate
 	port        *transport.Port
 	advertise   string // the address at which other nodes dial this one
+	joinedLarge bool   // the cluster was large when this node joined, and knows its address
 	nodes       *member.Dialer
 	calls       *rpc.Client
 	egress      *egress.Guard // guards connections to addresses that operators configure

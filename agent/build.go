@@ -83,11 +83,13 @@ func (a *Agent) openGossip(r *running) (err error) {
 		Self: n.Self, Boot: a.guard.Boot.Number, Name: n.Name(), Version: a.opts.Version, Class: a.own.Identity.Class,
 		Advertise: a.advertise, Packets: a.port.Listen(transport.ProtoGossip), Streams: a.port.Listen(transport.ProtoGossipStream),
 		Dial: a.nodes.DialGossip, Contacts: a.nodes.Contacts, PeerOf: remoteID, Delayed: r.store.Delayed, Now: n.Now,
-		Delivers: transport.Delivers,
-		Leads:    func(id peer.ID) bool { return id == r.store.Leader() },
-		Votes:    func() bool { return r.store.VotesWith(n.Self) },
-		Large:    func() bool { v := n.View(); return consensus.Large(v, len(v.Nodes())) },
-		Log:      logs.For(n.Log, "gossip"), Registerer: a.registry,
+		Delivers:  transport.Delivers,
+		Leads:     func(id peer.ID) bool { return id == r.store.Leader() },
+		Votes:     func() bool { return r.store.VotesWith(n.Self) },
+		Large:     func() bool { v := n.View(); return consensus.Large(v, len(v.Nodes())) },
+		Joining:   a.joining,
+		StateWait: a.stateWait(),
+		Log:       logs.For(n.Log, "gossip"), Registerer: a.registry,
 	})
 	if err != nil {
 		return fmt.Errorf("open gossip: %w", err)
@@ -97,6 +99,24 @@ func (a *Agent) openGossip(r *running) (err error) {
 	registerGauges(a.registry, n, r.gossip)
 	reportLogDrops(a.registry, n, a.opts.LogDrops)
 	return nil
+}
+
+// joining implements membership.Config.Joining.
+func (a *Agent) joining() <-chan struct{} {
+	if v := a.node.View(); v.Node(a.node.Self) == nil {
+		return v.Newer()
+	}
+	return nil
+}
+
+// stateWait returns how long gossip waits for the state after a join.
+func (a *Agent) stateWait() time.Duration {
+	// In a large cluster, many nodes may be starting, and their gossip would slow down the leader's handshakes with them. The wait is
+	// limited, so that a node that the leader cannot reach still becomes known.
+	if a.joinedLarge && a.guard.Boot.Number == 1 {
+		return time.Minute
+	}
+	return 0
 }
 
 // openDoor creates the door, its view of the cluster and the allocator of its sessions' seats.
@@ -116,6 +136,7 @@ func (a *Agent) openDoor(r *running) (err error) {
 		Node: n, Gossip: r.gossip, Leader: r.store.Leader, Port: a.port, Egress: a.egress, Vault: a.vault, Ring: r.cookieKeys,
 		PassRing: r.passKeys, Engines: a.engines.All(), Level: a.opts.Level, Certificate: usersTLS.covers(), Passwords: r.passwords,
 		AwaitBoot: awaitBoot, Inventory: r.inventory, Shared: usersTLS.shared.Covers, TLSPort: r.ports.TLSPort(),
+		OwnState: !r.store.StartedEmpty() && !member.LockedOut(n.View(), a.advertise, nil),
 	})
 	r.accesses = audit.New(accessConfig(n, a.cfg.DataDir))
 	r.seats = seats.New(seats.Config{
@@ -216,7 +237,7 @@ func (a *Agent) buildAdmin(r *running) {
 		log.Warn().Err(err).Msg("the first link to the console does not work")
 	}
 	r.admin = admin.New(admin.Config{
-		Backend: r.backend, Peers: a.calls, Hosts: apiHosts(cfg, a.advertise), SocketUser: a.socketUser(),
+		Backend: r.backend, Peers: a.calls, Hosts: apiHosts(cfg, a.advertise), SocketUser: a.socketUser(), Opened: projected.Opened(),
 		ValidateTask: run.Validate, ValidateSetting: projected.ValidateSetting, ValidateRule: rules.Check,
 		CheckPorts: r.ports.Check, CheckPortsBetween: r.ports.CheckChange,
 		ValidateApplication: r.validateApplication, HostProblems: projected.HostProblems, PageLife: projection.PageLife,

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node"
@@ -151,9 +152,11 @@ func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Clie
 		Others: func(ctx context.Context) []api.Figures {
 			var out []api.Figures
 			for _, p := range gossip.Peers() {
-				if p.ID == n.Self || p.Status != peer.StatusAlive || len(out) == maxStatsSources {
+				isSource := p.ID != n.Self && p.Status == peer.StatusAlive && !isNewInLargeCluster(n.View(), p.ID, n.Now())
+				if !isSource || len(out) == maxStatsSources {
 					continue
 				}
+
 				ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 				// A node that fails is skipped silently, because older versions do not support this call.
 				if f, err := calls.Figures(ctx, p.ID, rpc.FiguresQuery{Nodes: true}); err == nil {
@@ -164,6 +167,14 @@ func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Clie
 			return out
 		},
 	})
+}
+
+// isNewInLargeCluster reports whether a node has joined a large cluster within the last minute. It has no statistics of its own yet, and
+// would be queried by all the nodes that have joined with it.
+func isNewInLargeCluster(v fsm.View, id peer.ID, now time.Time) bool {
+	row := v.Node(id)
+	isNew := row == nil || now.Sub(row.Joined.Time()).Abs() < time.Minute
+	return isNew && consensus.Large(v, len(v.Nodes()))
 }
 
 // countRuns counts the running tasks, and the tasks that need attention for a failure in the minute starting at began. It counts

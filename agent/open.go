@@ -181,6 +181,8 @@ func (a *Agent) openClusterPort(ctx context.Context, dir *pki.Dir, addresses *ad
 	if a.advertise != joinedAt {
 		a.nodes.Saved = append(a.nodes.Saved, others...)
 	}
+	slices.Sort(others) // The addresses of --join are usually listed twice.
+	a.joinedLarge = a.advertise == joinedAt && len(slices.Compact(others)) >= consensus.LargeFrom
 	calls := rpc.NewClient(a.nodes.DialFunc(transport.ProtoAPI), n.View)
 	a.calls, a.guard.Calls, a.guard.Port = calls, calls, a.port
 	a.teardown.push("calls to other nodes", func() error { calls.Close(); return nil })

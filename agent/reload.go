@@ -54,7 +54,7 @@ func (a *Agent) Reload(ctx context.Context) (api.ConfigReload, error) {
 // serveReloads performs one reload at a time, and between them follows the engines that applications define. New engines run in g.
 func (a *Agent) serveReloads(ctx context.Context, r *running, g *group.Group) error {
 	changed := make(chan struct{}, 1)
-	g.Go("report of engines and programs", func(ctx context.Context) error { return a.reportWorkloads(ctx, r, changed) })
+	g.Go("report of engines and programs", r.whenOpen(func(ctx context.Context) error { return a.reportWorkloads(ctx, r, changed) }))
 	var applications []*fsm.Application
 	var self *fsm.Node
 	var certificates []string

@@ -75,6 +75,8 @@ type Config struct {
 	Backend rest.Backend
 	// Peers calls other nodes.
 	Peers *rpc.Client
+	// Opened is closed once the state is recent enough to check credentials against. nil means that it always is.
+	Opened <-chan struct{}
 
 	// Hosts are the names and addresses, without ports, that clients may use for the TCP listener,
 	// besides localhost, 127.0.0.1 and ::1. Any other Host header is refused, so that a web page
@@ -272,6 +274,7 @@ func New(cfg Config) *Server {
 	server := rest.New(rest.Config{
 		Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics,
 		Console: cfg.Console, Endings: sessionDeps.Endings, Removal: removals.Check, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
+		Opened: cfg.Opened,
 	}, routes)
 	return &Server{server, summary, notifier, sessions.Courier{Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Log: cfg.Log}}
 }

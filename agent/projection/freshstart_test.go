@@ -43,18 +43,20 @@ const testNode = peer.ID("aaaaaaaaaaaaaaaa")
 
 // fakeAgent is a replicated state with everything that a projection needs around it. It has no network.
 type fakeAgent struct {
-	awaitBoot uint64
-	t         *testing.T
-	rng       *rand.Rand
-	state     *fsm.FSM
-	now       time.Time
-	sealKey   pki.SealKey
-	dataKeys  []pki.DataKey // the key with ID n is at index n-1
-	withheld  bool          // the node has no usable copy of the newest data key yet
-	delay     time.Duration // how long a connection attempt takes to fail; only for tests in fake time
-	probes    []string
-	serial    uint64
-	history   []string
+	awaitBoot    uint64
+	startedEmpty bool
+
+	t        *testing.T
+	rng      *rand.Rand
+	state    *fsm.FSM
+	now      time.Time
+	sealKey  pki.SealKey
+	dataKeys []pki.DataKey // the key with ID n is at index n-1
+	withheld bool          // the node has no usable copy of the newest data key yet
+	delay    time.Duration // how long a connection attempt takes to fail; only for tests in fake time
+	probes   []string
+	serial   uint64
+	history  []string
 }
 
 func newFakeAgent(t *testing.T, seed uint64) *fakeAgent {
@@ -130,7 +132,7 @@ func (w *fakeAgent) start(first fsm.View) *Projection {
 	}
 	p := New(Config{
 		Node: node.New(testNode, first, func() time.Time { return w.now }, log), Gossip: w,
-		Leader: func() peer.ID { return testNode }, AwaitBoot: w.awaitBoot,
+		Leader: func() peer.ID { return testNode }, AwaitBoot: w.awaitBoot, OwnState: !w.startedEmpty,
 		Port: new(transport.Port), Egress: egress.New(w), Vault: secrets, Engines: engines, Level: logs.NewLevel(zerolog.InfoLevel),
 		Ring: vault.NewRing(secrets, vault.CookieKeyPrefix, log), PassRing: vault.NewRing(secrets, vault.PassKeyPrefix, log),
 	})
@@ -528,6 +530,28 @@ func TestDoorIsClosedWhileHistoryIsReplayed(t *testing.T) {
 		hasDirectory, hasSettings := p.Directory() != nil, p.Settings() == p.settings.Load()
 		if hasDirectory != want || hasSettings != want || opened != want {
 			t.Errorf("at start %d: directory %v, settings %v, opened %v; want all %v", boot, hasDirectory, hasSettings, opened, want)
+		}
+	}
+}
+
+// The state has the node's row, but does not record this start.
+func TestSettingsOfTheClustersHistoryDoNotTakeEffect(t *testing.T) {
+	for name, tc := range map[string]struct {
+		boot         uint64
+		startedEmpty bool
+		want         zerolog.Level
+	}{
+		"after a join":     {1, true, zerolog.DebugLevel},
+		"after a restore":  {2, false, zerolog.DebugLevel},
+		"after a rollback": {2, true, zerolog.InfoLevel},
+	} {
+		w := newFakeAgent(t, 1)
+		w.awaitBoot = tc.boot
+		w.startedEmpty = tc.startedEmpty
+		w.mustApply(&fsm.SetSetting{Key: "log.level", Value: "debug"})
+
+		if got := w.start(w.View()).level.Get(); got != tc.want {
+			t.Errorf("%s: the log level is %v, want %v", name, got, tc.want)
 		}
 	}
 }

@@ -70,6 +70,8 @@ type Config struct {
 	// AwaitBoot is the number of this start if the node has no cached state, and otherwise 0. Such a node replays the cluster's
 	// history, in which nodes and access rules are missing, so the door stays closed until the state records this start.
 	AwaitBoot uint64
+	// OwnState is true if the node has read its state from its own disk, and has no reason to distrust it.
+	OwnState  bool
 	Inventory *inventory.Inventory // optional
 }
 
@@ -112,8 +114,9 @@ type Projection struct {
 	current   atomic.Bool   // the directory and settings are up to date
 	opened    chan struct{} // closed when current is set
 
-	refreshing sync.Mutex // guards inputs and engines
-	inputs     inputs
+	refreshing  sync.Mutex // guards inputs, pastHistory and engines
+	pastHistory bool       // the state is at least as new as this node's own; it never becomes false again
+	inputs      inputs
 }
 
 // inputs records what the settings and rules were last derived from, to detect changes. Rows of the state are immutable, so
@@ -153,7 +156,11 @@ func New(c Config) *Projection {
 	p.settings.Store(door.ClosedSettings()) // the door stays closed if the cluster's settings are unusable
 	p.rules.Store(compileRules(nil, document.Names{}))
 	p.userKeys, p.services = p.newUserKeys(), forwardauth.Tune(guardedTransport(p.egress))
-	p.refresh(p.View())
+
+	// The state on the node's disk is the best that it knows, even without a cache, so its restrictions apply.
+	v := p.View()
+	p.pastHistory = c.OwnState && v.Node(p.Self) != nil
+	p.refresh(v)
 	return p
 }
 
@@ -245,17 +252,30 @@ func (p *Projection) refresh(v fsm.View) {
 	if v.Cluster() == nil {
 		return
 	}
+	p.refreshRules(v) // A restored node leads, and schedules tasks, before its start is recorded.
+
+	self := v.Node(p.Self)
+	hasThisStart := p.awaitBoot == 0 || self != nil && self.Boot >= p.awaitBoot
+
+	// The cluster's history must not take effect. An old cluster.allow_networks, for example, would lock out the leader that has the
+	// new one. A new node's own time begins where its row appears. After a rollback, the history has that row too.
+	isAdmitted := p.awaitBoot == 1 && self != nil
+	p.pastHistory = p.pastHistory || hasThisStart || isAdmitted
+	if !p.pastHistory {
+		return
+	}
+
 	p.refreshSignOuts(v) // must come first, so that a changed provider never accepts older sign-in cookies
 	p.applySettings(v)
 	p.ring.Refresh(v, p.Now())
 	p.refreshAssertionKeys(v)
 	p.passRing.Refresh(v, p.Now())
-	p.refreshRules(v)
 	d := directoryOf(v, p.gossip.Peers(), p.Self, p.inputs.owners)
 	p.inputs.since = sinceHealthy(d.Engines, p.inputs.since, p.Now())
 	p.directory.Store(d)
+
 	// A node that replays history opens its door only when it reaches its own start: see Config.AwaitBoot.
-	if self := v.Node(p.Self); (p.awaitBoot == 0 || self != nil && self.Boot >= p.awaitBoot) && !p.current.Swap(true) {
+	if hasThisStart && !p.current.Swap(true) {
 		close(p.opened)
 	}
 }

@@ -75,13 +75,31 @@ func (c *Call) authenticate() (Caller, error) {
 	if c.Origin == OriginSocket {
 		return socketCaller(c.Request)
 	}
-	v := c.s.cfg.Backend.View()
+
+	v, err := c.ViewForCredentials()
+	if err != nil {
+		return Caller{}, err
+	}
+
 	who, err := c.authenticateTCP(v)
 	// Remember the revision, so that authorizeView can skip a second check against the same state.
 	if err == nil && !v.Cached() {
 		c.authRevision = v.Revision()
 	}
 	return who, err
+}
+
+// ViewForCredentials returns the state against which credentials are checked. It fails while the node replays the cluster's history,
+// in which revoked tokens are still valid.
+func (c *Call) ViewForCredentials() (fsm.View, error) {
+	if c.s.cfg.Opened != nil {
+		select {
+		case <-c.s.cfg.Opened:
+		default:
+			return fsm.View{}, fsm.ErrNoState
+		}
+	}
+	return c.s.cfg.Backend.View(), nil
 }
 
 // authenticateTCP checks the request's bearer token or, without an Authorization header, its sign-in cookie.

@@ -212,7 +212,12 @@ func (s *Server) authorize(
 // AuthorizeForwarded checks that a credential which another agent has forwarded has the role and no scope. what names the
 // protected object in the error.
 func (c *Call) AuthorizeForwarded(credential string, role fsm.Role, what string) error {
-	who, why := c.s.CheckCredential(c.s.cfg.Backend.View(), credential, c.Now())
+	v, err := c.ViewForCredentials()
+	if err != nil {
+		return err
+	}
+
+	who, why := c.s.CheckCredential(v, credential, c.Now())
 	if why != "" {
 		return Unauthenticated(why)
 	}

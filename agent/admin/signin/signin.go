@@ -66,11 +66,17 @@ func (h *Service) signIn(c *rest.Call, in api.SignIn) (api.Whoami, error) {
 	if c.Origin != rest.OriginTCP {
 		return api.Whoami{}, rest.Invalid("signing in is only possible over TCP", "requests on the socket need no sign-in")
 	}
-	v, now := c.Backend().View(), c.Now()
+
+	v, err := c.ViewForCredentials()
+	if err != nil {
+		return api.Whoami{}, err
+	}
 	who, why := c.CheckAPIToken(v, in.Token)
 	if why != "" {
 		return api.Whoami{}, c.RejectCredential(why)
 	}
+
+	now := c.Now()
 	row := v.Token(who.ID)
 	p := &tokenCookie{
 		cookieTimes: cookieTimes{now, now}, signedOut: row.SignedOut, TokenProof: rest.TokenProof{ID: who.ID, Hash: [32]byte(row.Hash)},
@@ -80,6 +86,7 @@ func (h *Service) signIn(c *rest.Call, in api.SignIn) (api.Whoami, error) {
 		return api.Whoami{}, rest.WithRetry(rest.NewProblem(http.StatusServiceUnavailable, api.CodeNoQuorum,
 			"this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
 	}
+
 	c.Caller = who
 	out, err := rest.Whoami(c)
 	if err == nil {

@@ -37,12 +37,13 @@ var caughtUp = []byte{0}
 // errCatchingUp means that a node has not learned the cluster's current membership yet.
 var errCatchingUp = errors.New("this node is still learning who the members of the cluster are")
 
-// catchUp keeps a node that started with an empty log out of elections until it has caught up. Except for active, its fields are
-// used only by the transport's pump goroutine.
+// catchUp keeps a node that started with an empty log out of elections until it has caught up. Except for wasNeeded and active,
+// its fields are used only by the transport's pump goroutine.
 type catchUp struct {
 	stable raft.StableStore
 	done   func() // called once, when the node has caught up
 
+	wasNeeded    bool // the value of active at the start; it does not change
 	active       atomic.Bool
 	term, target uint64 // the leader's term, and its last log index at its first request in that term
 }
@@ -69,6 +70,9 @@ func openCatchUp(s *disk.Stores, stable raft.StableStore) (*catchUp, error) {
 	c.term, c.target = binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])
 	return c, nil
 }
+
+// StartedEmpty reports whether this node had to catch up from an empty log when the store was opened.
+func (s *Store) StartedEmpty() bool { return s.trans.catchUp.wasNeeded }
 
 // save records that this node still has to catch up, and its target.
 func (c *catchUp) save() error {

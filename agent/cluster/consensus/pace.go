@@ -26,7 +26,8 @@ import (
 // The fast pace returns as soon as either end clears its flag or the pulse connection ends.
 const (
 	largeLevel = 10
-	largeFrom  = 10 // the number of nodes from which a cluster counts as large
+	// LargeFrom is the number of nodes from which a cluster counts as large.
+	LargeFrom = 10
 
 	// SlowBeat is the longest interval between heartbeats at the slow pace.
 	SlowBeat = pulse.SlowBeat
@@ -40,7 +41,13 @@ const (
 
 // Large reports whether a cluster with the given state and number of nodes uses the protocols for large clusters.
 func Large(v fsm.View, nodes int) bool {
-	return nodes >= largeFrom && v.FeatureLevel() >= largeLevel
+	return nodes >= LargeFrom && v.FeatureLevel() >= largeLevel
+}
+
+// Awaited reports whether a node of a large cluster has joined, but has not reported its first start yet. Other nodes leave it to Raft,
+// because further handshakes would only delay its first state.
+func Awaited(v fsm.View, n *fsm.Node, nodes int) bool {
+	return n != nil && n.Boot == 0 && Large(v, nodes)
 }
 
 // pace records with which nodes this node has agreed on the slow pace.

@@ -26,10 +26,10 @@ func withTenNodes(t *testing.T, voters int, level uint32, test func(*testing.T, 
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g, l := settled(t, largeFrom)
+		g, l := settled(t, LargeFrom)
 		defer g.stopAll()
 		defer g.net.HealAll()
-		c := tenNodes{g, l, g.nodes[id(largeFrom)]}
+		c := tenNodes{g, l, g.nodes[id(LargeFrom)]}
 		for _, i := range c.ids[voters:] {
 			testkit.OK(t, l.store.Demote(t.Context(), i))
 		}

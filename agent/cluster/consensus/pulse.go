@@ -73,7 +73,20 @@ func (s *Store) otherMembers() []peer.ID {
 // pulseNeeded returns the members to which this node needs a pulse connection. Voters need each other for elections, reads and
 // clock checks, and the leader needs every member for replication. A non-voter therefore needs only the leader.
 func (s *Store) pulseNeeded() []peer.ID {
-	return pulseNeeds(s.cfg.Self, s.Leader(), s.servers())
+	leader := s.Leader()
+	needed := pulseNeeds(s.cfg.Self, leader, s.servers())
+	if leader != s.cfg.Self {
+		return needed
+	}
+
+	// A node refuses the pulse until it has learned the members.
+	return slices.DeleteFunc(needed, s.isAwaited)
+}
+
+// isAwaited reports whether Awaited is true for a member.
+func (s *Store) isAwaited(id peer.ID) bool {
+	v := s.cfg.FSM.View()
+	return Awaited(v, v.Node(id), len(s.servers()))
 }
 
 func pulseNeeds(self, leader peer.ID, servers []raft.Server) []peer.ID {
@@ -126,7 +139,8 @@ func (s *Store) awaitReachable(id raft.ServerID) {
 			cancel()
 			return
 		}
-		if !time.Now().Before(redial) {
+		// A new node has no old connection on which its heartbeats could hang, so their dials are enough.
+		if !time.Now().Before(redial) && !s.isAwaited(peer.ID(id)) {
 			if s.canDial(ctx, peer.ID(id)) {
 				cancel()
 				return

@@ -202,7 +202,8 @@ func (s *Store) openRaft(notify chan<- bool) error {
 			rc.HeartbeatTimeout, rc.ElectionTimeout = s.raftTimeout(), s.raftTimeout()
 		})
 	}
-	if s.trans.catchUp.active.Load() {
+	s.trans.catchUp.wasNeeded = s.trans.catchUp.active.Load()
+	if s.trans.catchUp.wasNeeded {
 		rc.HeartbeatTimeout, rc.ElectionTimeout = catchUpTimeout, catchUpTimeout
 	}
 	snapshotRate := func() int64 { return fsm.RaftSnapshotRate.In(s.cfg.FSM.View()) }

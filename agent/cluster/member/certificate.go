@@ -173,6 +173,7 @@ func (c *Certificate) renewIfNeeded(ctx context.Context, v fsm.View) error {
 	}
 	select {
 	case <-c.Ready:
+		v = c.View() // The caller's view may be from before that moment, and have a former CA.
 	default:
 		return c.renewFromCache(v)
 	}

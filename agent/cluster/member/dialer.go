@@ -227,12 +227,15 @@ func (d *Dialer) GossipFailures(id peer.ID) consensus.FailedDials { return d.fai
 // the node table, and those given with --join. Until the node has that table, the saved addresses take its place.
 func (d *Dialer) Contacts() []string {
 	var out []string
-	nodes, more := d.View().Nodes(), d.Join
+	v := d.View()
+	nodes, more := v.Nodes(), d.Join
 	if len(nodes) == 0 {
 		more = slices.Concat(more, d.Saved)
 	}
 	for _, n := range nodes {
-		if n.ID != d.Self && n.Addr != "" {
+		// After a minute, a node that the leader cannot reach is dialed like any other.
+		isAwaited := consensus.Awaited(v, n, len(nodes)) && d.Now().Sub(n.Joined.Time()) < time.Minute
+		if n.ID != d.Self && n.Addr != "" && !isAwaited {
 			out = append(out, n.Addr)
 		}
 	}
@@ -260,13 +263,18 @@ func (d *Dialer) CheckReachable(ctx context.Context, id peer.ID) (where string, 
 	return c.RemoteAddr().String(), nil
 }
 
-// WarnIfLockedOut raises a notice if the setting cluster.allow_networks excludes this node's own address, as it does after a move to
-// another network. extra holds the networks that the node's configuration adds.
-func WarnIfLockedOut(n *node.Node, advertise string, extra []netip.Prefix) {
-	allowed := fsm.ClusterAllowNetworks.In(n.View())
+// LockedOut reports whether the setting cluster.allow_networks excludes this node's own address, as it does in a state from before a move
+// to another network. extra holds the networks that the node's configuration adds.
+func LockedOut(v fsm.View, advertise string, extra []netip.Prefix) bool {
+	allowed := fsm.ClusterAllowNetworks.In(v)
 	own, err := netip.ParseAddrPort(advertise)
 	includes := func(p netip.Prefix) bool { return p.Contains(own.Addr()) }
-	if err != nil || len(allowed) == 0 || slices.ContainsFunc(slices.Concat(allowed, extra), includes) {
+	return err == nil && len(allowed) > 0 && !slices.ContainsFunc(slices.Concat(allowed, extra), includes)
+}
+
+// WarnIfLockedOut raises a notice if LockedOut is true for the node's state.
+func WarnIfLockedOut(n *node.Node, advertise string, extra []netip.Prefix) {
+	if !LockedOut(n.View(), advertise, extra) {
 		return
 	}
 	n.Log.Error().Func(logs.Notify("allowed networks")).Str(logs.Addr, advertise).

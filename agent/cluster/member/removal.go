@@ -58,14 +58,21 @@ func (r *Removals) HandleQuery(id peer.ID) bool {
 // WatchSelf queries other nodes while no leader is known, and returns ErrRemoved if one reports that this node was removed. If
 // such a report arrives while a leader is known, the cluster has split; see warnIfSplit.
 func (r *Removals) WatchSelf(ctx context.Context) error {
+	var lastQuery time.Time
 	for lastCheck := r.Now(); ; {
 		select {
 		case <-time.After(removalPause):
 		case <-ctx.Done():
 			return nil
 		}
-		switch now := r.Now(); {
+
+		// A new node has no leader until it is replicated to. Its only contact is often that leader, which it must not keep busy.
+		now := r.Now()
+		isWaiting := r.View().Cluster() == nil && now.Sub(lastQuery).Abs() < splitCheckEvery
+		switch {
+		case isWaiting:
 		case r.Store.Status().Leader == "":
+			lastQuery = now
 			if r.wasRemoved(ctx) {
 				return ErrRemoved
 			}
@@ -81,10 +88,12 @@ func (r *Removals) WatchSelf(ctx context.Context) error {
 func (r *Removals) warnIfSplit(ctx context.Context) {
 	alive := map[peer.ID]bool{r.Self: true}
 	for _, p := range r.Nodes.gossip.Load().Peers() {
-		alive[p.ID] = p.Status == peer.StatusAlive
+		alive[p.ID] = p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect // A suspect may only be overloaded.
 	}
+
 	for _, n := range r.View().Nodes() {
-		if n.Class != peer.ClassServer || alive[n.ID] {
+		hasRun := n.Boot > 0 // Otherwise it has no state from which to form a cluster.
+		if n.Class != peer.ClassServer || alive[n.ID] || !hasRun {
 			continue
 		}
 		if removed, err := r.query(ctx, n.Addr); err == nil && removed {

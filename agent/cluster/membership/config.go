@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Config holds the parameters of Open. Contacts, Large, Delayed, Leads, Votes, Delivers, Now and Registerer may be nil.
+// Config holds the parameters of Open. Contacts, Large, Joining, Delayed, Leads, Votes, Delivers, Now and Registerer may be nil.
 type Config struct {
 	Self    peer.ID
 	Boot    uint64 // the number of this start of the node; a higher one supersedes lower ones
@@ -43,6 +43,13 @@ type Config struct {
 	// Large reports whether the cluster is large, so that load reports travel along the ring. It is called at least once a second.
 	// Nodes may disagree for a while.
 	Large func() bool
+
+	// Joining returns nil if this node has the state from which Large follows, and otherwise a channel that is closed when to ask again.
+	// A node without that state behaves as in a large cluster, because needless handshakes would delay its arrival.
+	Joining func() <-chan struct{}
+
+	// StateWait is how long a joining node waits for that state before it contacts any node.
+	StateWait time.Duration
 
 	// Delayed reports whether a node is known to be running, but may be too slow for gossip's probes. Such a node stays suspect
 	// instead of failing. It must not block.
@@ -85,6 +92,9 @@ func (c *Config) check() error {
 	}
 	if c.Large == nil {
 		c.Large = func() bool { return false }
+	}
+	if c.Joining == nil {
+		c.Joining = func() <-chan struct{} { return nil }
 	}
 	if c.Delayed == nil {
 		c.Delayed = func(peer.ID) bool { return false }

@@ -29,6 +29,7 @@ type delegate struct {
 	addresses     *addressBook
 	reports       *reports
 	onChange      func()
+	onJoin        func(peer.ID)
 	onFailedProbe func(peer.ID)
 	now           func() time.Time
 	log           zerolog.Logger
@@ -67,8 +68,11 @@ func (d *delegate) LocalState(bool) []byte { return d.reports.localState() }
 // MergeRemoteState implements memberlist.Delegate.
 func (d *delegate) MergeRemoteState(b []byte, _ bool) { d.reports.mergeState(b) }
 
-// NotifyJoin implements memberlist.EventDelegate.
-func (d *delegate) NotifyJoin(*memberlist.Node) { d.onChange() }
+// NotifyJoin implements memberlist.EventDelegate. It is also called for nodes that return.
+func (d *delegate) NotifyJoin(n *memberlist.Node) {
+	id, _, _ := parseName(n.Name) // NotifyAlive has validated the name.
+	d.onJoin(id)
+}
 
 // NotifyLeave implements memberlist.EventDelegate. It is called for failed nodes too.
 func (d *delegate) NotifyLeave(*memberlist.Node) { d.onChange() }

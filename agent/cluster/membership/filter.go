@@ -129,6 +129,11 @@ func hasStatusChange(packet []byte) bool {
 	return slices.ContainsFunc(messagesIn(packet), isStatusChange)
 }
 
+// hasFailure reports whether a packet says that a node is suspect or dead.
+func hasFailure(packet []byte) bool {
+	return slices.ContainsFunc(messagesIn(packet), func(m []byte) bool { return m[0] == typeSuspect || m[0] == typeDead })
+}
+
 func isStatusChange(m []byte) bool {
 	return m[0] == typeSuspect || m[0] == typeAlive || m[0] == typeDead
 }

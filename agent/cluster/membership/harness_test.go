@@ -41,16 +41,18 @@ type node struct {
 	boot      uint64
 	advertise string
 	contacts  []string
+	stateWait time.Duration
 	m         *Membership
 	stopRun   context.CancelFunc
 	ran       sync.WaitGroup
-	joins     atomic.Int32 // number of dials made by address only, without a node ID
-	ahead     atomic.Int64 // offset from synctest's clock
-	large     atomic.Bool  // the result of Config.Large
-	allLead   atomic.Bool  // the result of Config.Leads
-	dials     atomic.Int32 // for packets
-	exchanges atomic.Int32 // dials for streams
-	hung      sync.Map     // the connections whose writes are dropped after a call of hang
+	joins     atomic.Int32  // number of dials made by address only, without a node ID
+	ahead     atomic.Int64  // offset from synctest's clock
+	large     atomic.Bool   // the result of Config.Large
+	getsState chan struct{} // if not nil, the node is joining until this is closed
+	allLead   atomic.Bool   // the result of Config.Leads
+	dials     atomic.Int32  // for packets
+	exchanges atomic.Int32  // dials for streams
+	hung      sync.Map      // the connections whose writes are dropped after a call of hang
 }
 
 const (
@@ -114,6 +116,15 @@ func (nd *node) known() []string {
 	return nd.contacts // safe to share: the slice is replaced, never modified
 }
 
+func (nd *node) joining() <-chan struct{} {
+	select {
+	case <-nd.getsState:
+		return nil
+	default:
+		return nd.getsState
+	}
+}
+
 func (nd *node) config() Config {
 	listen := func(port string) net.Listener {
 		ln, err := nd.host.Listen(nd.c.t.Context(), "tcp", ":"+port)
@@ -123,7 +134,7 @@ func (nd *node) config() Config {
 	return Config{
 		Self: nd.id, Boot: nd.boot, Name: nd.host.Name(), Version: "1.2.3", Class: peer.ClassServer,
 		Advertise: nd.advertise, Packets: listen(packetPort), Streams: listen(streamPort),
-		Dial: nd.dial, PeerOf: nd.c.peerOf, Contacts: nd.known, Large: nd.large.Load,
+		Dial: nd.dial, PeerOf: nd.c.peerOf, Contacts: nd.known, Large: nd.large.Load, Joining: nd.joining, StateWait: nd.stateWait,
 		Delivers: delivers, Leads: func(peer.ID) bool { return nd.allLead.Load() },
 		Now: func() time.Time { return time.Now().Add(time.Duration(nd.ahead.Load())) },
 		Log: zerolog.Nop(),

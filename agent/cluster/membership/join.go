@@ -24,6 +24,7 @@ const (
 	refuteDelay          = 500 * time.Millisecond // time for a suspect node to learn of the suspicion and refute it
 	isolationGrace       = 10 * time.Second       // time for a node that has just joined to start its agent
 	recheckDelay         = 3 * time.Second        // time for a refutation to reach all nodes
+	newcomerDelay        = 2 * time.Second        // time for gossip to announce a new node in a large cluster
 )
 
 // In a large cluster, suspicions may cause a burst of this many state exchanges, and then one per exchangeInterval. An overloaded
@@ -42,7 +43,7 @@ type joiner struct {
 	rechecked    time.Time     // when recheckSuspects last contacted a peer
 
 	mu          sync.Mutex
-	idByContact map[string]peer.ID // the authenticated identity found at each address
+	idByContact map[string]peer.ID // the authenticated identity at each address, or ""; newcomers have no entry
 	reached     int                // contacts reached in this round
 	isolated    bool               // the last round reached no node
 	warnAt      time.Time          // when the isolation is to be logged; zero once it has been
@@ -56,20 +57,64 @@ func newJoiner(m *Membership) *joiner {
 }
 
 // run starts a round of joins immediately and then every 15 s. It starts one within a second while no other member is known, or
-// when a new contact appears. The latter happens when an agent starts without a node table and then receives it from Raft.
+// when a new contact appears. The latter happens when a node joins, and when this one receives the node table from Raft.
 func (j *joiner) run(ctx context.Context) {
-	tried := j.round(ctx)
-	for rest := joinInterval; ; {
+	wasJoining := j.m.cfg.Joining() != nil
+	j.awaitState(ctx)
+
+	// After a restart no contact is new, and none can be left to gossip.
+	if !wasJoining {
+		for _, contact := range j.m.cfg.Contacts() {
+			j.meet(contact)
+		}
+	}
+	j.round(ctx)
+
+	rest, waited := joinInterval, time.Duration(0)
+	for {
 		select {
 		case <-cadence.Next(contactCheckInterval):
 		case <-ctx.Done():
 			return
 		}
-		if rest -= contactCheckInterval; rest <= 0 || j.isIsolated() || j.hasNewContact(tried) {
-			tried, rest = j.round(ctx), joinInterval
+		rest -= contactCheckInterval
+		waited += contactCheckInterval
+
+		newcomers := j.newcomers()
+		needsRound := j.isIsolated() || len(newcomers) > 0 && !j.leavesToGossip()
+		switch {
+		case rest <= 0 || needsRound:
+			j.round(ctx)
+			rest = joinInterval
+		case len(newcomers) == 0:
+			waited = 0
+		case waited >= newcomerDelay:
+			// Gossip may have missed this node. One exchange also brings the other newcomers that its partner knows.
+			j.wg.Go(func() { j.try(ctx, newcomers[rand.IntN(len(newcomers))]) })
+			waited = 0
 		}
 		j.recheckSuspects(ctx)
 	}
+}
+
+// awaitState waits until a joining node has the state, for at most Config.StateWait.
+func (j *joiner) awaitState(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, j.m.cfg.StateWait)
+	defer cancel()
+
+	for changed := j.m.cfg.Joining(); changed != nil && ctx.Err() == nil; changed = j.m.cfg.Joining() {
+		await(ctx, nil, changed)
+	}
+}
+
+// leavesToGossip reports whether newcomers are left to announce themselves. If every node of a large cluster dialed each of them, the
+// handshakes would keep the cluster from forming.
+func (j *joiner) leavesToGossip() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+
+	isConnected := j.reached > 0 || j.m.alive.Load() > 1
+	return isConnected && j.m.reports.onRing.Load()
 }
 
 // isIsolated reports whether the last round reached no node.
@@ -79,21 +124,44 @@ func (j *joiner) isIsolated() bool {
 	return j.isolated
 }
 
-// hasNewContact reports whether there is a contact that is not in tried, which is sorted.
-func (j *joiner) hasNewContact(tried []string) bool {
-	return slices.ContainsFunc(j.m.cfg.Contacts(), func(c string) bool {
-		_, known := slices.BinarySearch(tried, c)
-		return !known
-	})
+// newcomers returns the contacts that have neither been tried nor been members.
+func (j *joiner) newcomers() (out []string) {
+	for _, contact := range j.m.cfg.Contacts() {
+		switch {
+		case j.hasMet(contact):
+		case j.isMember(contact):
+			j.meet(contact)
+		default:
+			out = append(out, contact)
+		}
+	}
+	return out
 }
 
-// round tries to join every contact that is not a member, and waits for all attempts. It returns all contacts, sorted.
-func (j *joiner) round(ctx context.Context) []string {
+// meet records that a contact is no newcomer anymore.
+func (j *joiner) meet(contact string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if _, met := j.idByContact[contact]; !met {
+		j.idByContact[contact] = ""
+	}
+}
+
+func (j *joiner) hasMet(contact string) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	_, met := j.idByContact[contact]
+	return met
+}
+
+// round tries to join every contact that is not a member, and waits for all attempts.
+func (j *joiner) round(ctx context.Context) {
 	contacts := slices.Clone(j.m.cfg.Contacts())
 	slices.Sort(contacts)
 	contacts = slices.Compact(contacts)
 	j.startRound(contacts)
-	due := slices.DeleteFunc(slices.Clone(contacts), j.isMember)
+
+	due := slices.DeleteFunc(contacts, j.isMember)
 	// Shuffle, so that nodes that start together do not all contact the same node first.
 	rand.Shuffle(len(due), func(a, b int) { due[a], due[b] = due[b], due[a] })
 
@@ -103,25 +171,34 @@ func (j *joiner) round(ctx context.Context) []string {
 		slots <- struct{}{} // each slot is released within joinTimeout
 		wg.Go(func() {
 			defer func() { <-slots }()
-			var err error
-			if !j.isMember(contact) { // an earlier join may have discovered it
-				err = j.join(ctx, contact)
-			}
-			if err == nil {
-				j.mu.Lock()
-				j.reached++
-				j.mu.Unlock()
-			} else if ctx.Err() == nil {
-				j.m.metrics.dialsFailed.WithLabelValues(dialJoin).Inc()
-				j.m.log.Debug().Err(err).Str(logs.Addr, contact).Msg("contact not joined")
+			if j.hasMet(contact) || !j.leavesToGossip() {
+				j.try(ctx, contact)
 			}
 		})
 	}
 	wg.Wait()
+
 	if ctx.Err() == nil {
 		j.warnIfIsolated(len(due))
 	}
-	return contacts
+}
+
+// try joins one contact, and counts the result.
+func (j *joiner) try(ctx context.Context, contact string) {
+	j.meet(contact)
+	var err error
+	if !j.isMember(contact) { // an earlier join may have discovered it
+		err = j.join(ctx, contact)
+	}
+
+	if err == nil {
+		j.mu.Lock()
+		j.reached++
+		j.mu.Unlock()
+	} else if ctx.Err() == nil {
+		j.m.metrics.dialsFailed.WithLabelValues(dialJoin).Inc()
+		j.m.log.Debug().Err(err).Str(logs.Addr, contact).Msg("contact not joined")
+	}
 }
 
 // startRound resets the round's counter and forgets addresses that are no longer among the sorted contacts.

@@ -48,8 +48,10 @@ type Membership struct {
 	metrics   *metrics
 
 	peers        atomic.Pointer[[]peer.Peer]
-	alive        atomic.Int64  // members that are not failed or left
-	refreshNow   chan struct{} // memberlist reported a change
+	alive        atomic.Int64     // members that are not failed or left
+	refreshNow   chan struct{}    // memberlist reported a change
+	joined       chan struct{}    // memberlist reported a new node; see noteJoin
+	joinsDue     <-chan time.Time // when new nodes are to be listed; used only by Run
 	subs         subscribers
 	lastActivity atomic.Int64 // when memberlist last gossiped or reported a status change, in Unix nanoseconds
 	queried      queried      // used only by Run
@@ -72,14 +74,16 @@ func Open(cfg Config) (_ *Membership, err error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open membership: %w", err), closeAll(cfg.Packets, cfg.Streams))
 	}
-	m := &Membership{cfg: cfg, log: cfg.Log, metrics: metrics, addresses: newAddressBook(), refreshNow: make(chan struct{}, 1)}
+	m := &Membership{cfg: cfg, log: cfg.Log, metrics: metrics, addresses: newAddressBook()}
+	m.refreshNow = make(chan struct{}, 1)
+	m.joined = make(chan struct{}, 1)
 	m.life.init()
 	m.reports = newReports(cfg, func() int { return int(m.alive.Load()) }, metrics)
 	m.publish([]peer.Peer{m.selfPeer()})
-	m.transport = openTransport(cfg, m.addresses, metrics, m.noteActivity)
+	m.transport = openTransport(cfg, m.addresses, metrics, m.noteGossip)
 	d := &delegate{
 		self: cfg.Self, boot: cfg.Boot, meta: encodeMeta(localMeta(cfg)), addresses: m.addresses, reports: m.reports,
-		onChange: func() { m.noteActivity(); signal(m.refreshNow) }, onFailedProbe: m.repairAfterProbe, now: cfg.Now, log: cfg.Log,
+		onChange: m.noteChange, onJoin: m.noteJoin, onFailedProbe: m.repairAfterProbe, now: cfg.Now, log: cfg.Log,
 	}
 	if m.list, err = memberlist.Create(memberlistConfig(cfg, m.transport, d)); err != nil {
 		return nil, fmt.Errorf("open membership: %w", errors.Join(err, m.transport.Shutdown(), metrics.Close()))
@@ -125,8 +129,15 @@ func (m *Membership) awaitRefresh(ctx context.Context) bool {
 	if m.isActive() {
 		due, news, urgent = cadence.Next(min(max(refreshInterval, least/5), idleInterval)), nil, nil
 	}
+
 	for {
 		select {
+		case <-m.joined:
+			// A single join is listed at once. A series causes one query per interval.
+			m.joinsDue = time.After(min(least, idleInterval) - time.Since(m.queried.at))
+		case <-m.joinsDue:
+			m.queried = queried{}
+			return true
 		case <-news:
 			due, news = cadence.Next(max(refreshInterval, least)), nil
 		case <-urgent:

@@ -154,16 +154,23 @@ func (r *reports) publish(l peer.Load) {
 
 // keep stores a node's newest report. The caller holds mu.
 func (r *reports) keep(newest storedReport) {
-	if newest.hasNews(r.byNode[newest.ID].report) {
+	old, known := r.byNode[newest.ID]
+	if newest.hasNews(old.report) {
 		signal(r.news)
 	}
-	if newest.isUrgent(r.byNode[newest.ID].report) {
+
+	// No user waits for a node that has just joined, until it has a healthy engine. The ring changes with each join, so each early round
+	// would also dial new neighbors.
+	isNewcomer := !known && newest.Boot == 1 && newest.ID != r.self
+	serves := slices.ContainsFunc(newest.Load.Engines, func(e peer.EngineLoad) bool { return e.Health == peer.Healthy })
+	if newest.isUrgent(old.report) && (serves || !isNewcomer) {
 		signal(r.urgent)
 		signal(r.forwardNow)
 		if newest.ID == r.self && r.onRing.Load() {
 			r.nextSend = time.Time{} // on the ring, our own urgent report does not wait for the budget
 		}
 	}
+
 	r.byNode[newest.ID] = newest
 }
 

@@ -53,19 +53,38 @@ func precedes(peers []peer.Peer, self, id peer.ID) bool {
 	return slices.ContainsFunc(ring[max(0, len(ring)-suspectSyncers):], func(p *peer.Peer) bool { return p.ID == self })
 }
 
-// runRing forwards load reports along the ring whenever Config.Large says that the cluster is large. It returns when ctx ends.
+// runRing forwards load reports along the ring while the cluster is large, or this node is joining. It returns when ctx ends.
 func (m *Membership) runRing(ctx context.Context) {
 	for ctx.Err() == nil {
-		large := m.cfg.Large()
-		m.reports.onRing.Store(large)
+		joining := m.cfg.Joining()
+		large := joining != nil || m.cfg.Large()
+		m.reports.useRing(large)
 		m.transport.pool.large.Store(large)
 		if !large {
 			await(ctx, cadence.Next(forwardEvery), nil)
 			continue
 		}
+
 		m.forward()
+		if joining != nil { // The cluster may turn out to be small at any moment.
+			await(ctx, time.After(forwardEvery), joining)
+			continue
+		}
 		await(ctx, time.After(urgentPause), nil)
 		await(ctx, time.After(forwardEvery-urgentPause), m.reports.forwardNow)
+	}
+}
+
+// useRing selects how reports travel. A node that leaves the ring gossips its own report again, because nodes that are not on the ring
+// may not have passed it on.
+func (r *reports) useRing(on bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	wasOn := r.onRing.Swap(on)
+	if _, hasOwn := r.byNode[r.self]; wasOn && !on && hasOwn {
+		r.unsent = true
+		r.nextSend = time.Time{}
 	}
 }
 

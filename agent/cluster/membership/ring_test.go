@@ -255,7 +255,6 @@ func BenchmarkGoalThousandNodes(b *testing.B) {
 	m := &Membership{cfg: Config{Contacts: func() []string { return contacts }}, reports: newReports(Config{}, nil, nil)}
 	j := newJoiner(m)
 	for b.Loop() {
-		var tried []string
 		for second := range seconds {
 			if second%5 == 0 {
 				next := merge(peers, peersFromStates(states), m.reports.load, time.Now())
@@ -263,9 +262,9 @@ func BenchmarkGoalThousandNodes(b *testing.B) {
 				m.peers.Store(&next)
 			}
 			if second%15 == 0 {
-				tried = j.round(b.Context())
+				j.round(b.Context())
 			}
-			j.hasNewContact(tried)
+			j.newcomers()
 			neighbors(peers, peers[0].ID)
 		}
 	}

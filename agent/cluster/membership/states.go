@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -65,6 +66,31 @@ func (m *Membership) noteActivity() {
 	now := time.Now()
 	if now.Sub(time.Unix(0, m.lastActivity.Swap(now.UnixNano()))) > m.activeFor() {
 		signal(m.refreshNow)
+	}
+}
+
+// noteChange triggers an immediate refresh, because memberlist has changed a node's status.
+func (m *Membership) noteChange() {
+	m.noteActivity()
+	signal(m.refreshNow)
+}
+
+// noteJoin is called when memberlist lists a node as alive that it did not list before.
+func (m *Membership) noteJoin(id peer.ID) {
+	// Users may be waiting for a node that returns. Nobody waits for a new one, so a large cluster lists several at a time.
+	if _, returns := m.Peer(id); returns || !m.reports.onRing.Load() {
+		m.noteChange()
+		return
+	}
+	signal(m.joined)
+}
+
+// noteGossip is called when memberlist sends a status change. For suspicions and their ends, it has no callback.
+func (m *Membership) noteGossip(packet []byte) {
+	isSuspect := func(p peer.Peer) bool { return p.Status == peer.StatusSuspect }
+	onlyJoins := m.reports.onRing.Load() && !hasFailure(packet) && !slices.ContainsFunc(m.Peers(), isSuspect)
+	if !onlyJoins {
+		m.noteActivity()
 	}
 }
 

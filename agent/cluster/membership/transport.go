@@ -25,15 +25,15 @@ var errNoAddress = errors.New("no address is known for the node")
 // transport is memberlist's transport over connections. It resolves memberlist's
 // names to node IDs, so that Dial can verify the other side.
 type transport struct {
-	cfg          Config
-	addresses    *addressBook
-	metrics      *metrics
-	pool         *pool
-	in           *inbound
-	pings        pings
-	noteActivity func() // called when a node's status may have changed
-	packets      chan *memberlist.Packet
-	streams      chan net.Conn
+	cfg        Config
+	addresses  *addressBook
+	metrics    *metrics
+	pool       *pool
+	in         *inbound
+	pings      pings
+	noteGossip func(packet []byte) // called for each outgoing packet with a status change
+	packets    chan *memberlist.Packet
+	streams    chan net.Conn
 
 	ctx    context.Context // canceled by Shutdown
 	cancel context.CancelFunc
@@ -47,10 +47,10 @@ type transport struct {
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
 // openTransport serves the listeners, which it owns from now on.
-func openTransport(cfg Config, b *addressBook, m *metrics, noteActivity func()) *transport {
+func openTransport(cfg Config, b *addressBook, m *metrics, noteGossip func([]byte)) *transport {
 	ctx, cancel := context.WithCancel(context.Background())
 	f := &transport{
-		cfg: cfg, addresses: b, metrics: m, noteActivity: noteActivity,
+		cfg: cfg, addresses: b, metrics: m, noteGossip: noteGossip,
 		packets: make(chan *memberlist.Packet),
 		streams: make(chan net.Conn),
 		ctx:     ctx, cancel: cancel,
@@ -109,7 +109,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		return time.Time{}, net.ErrClosed
 	}
 	if hasStatusChange(b) {
-		t.noteActivity()
+		t.noteGossip(b)
 	}
 	to, superseded, err := t.resolve(a)
 	switch {

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Runs the commands of the README and the guides as they are printed, and compares the output that the pages show. Each part gets three
 # fresh Debian machines with systemd, n1 to n3, on a network without a route to the outside. It needs root, debootstrap, Chromium,
-# certutil and a cgroup2 mount.
+# certutil, jq and a cgroup2 mount.
 #
 #   ./scripts/e2e/printed/run.sh            with a package built from the last commit
 #   ./scripts/e2e/printed/run.sh PACKAGE    with this one
 #
 # PAGES selects some of the parts:
 #
-#   guides     the first cluster, and then apps, sign-in, monitoring and backup on that cluster
+#   guides     the first cluster, and then apps, sign-in, monitoring, backup, licenses, files, tasks and nodes on that cluster; after
+#              that, two applications fail, an agent stops, and a node boots without its backup disk
 #   intranet   docs/start/intranet.md, without a CA, and with a fourth machine as the laptop
 #   team       both starting guides in turn with one private root, and then every grant in the guides
 #   readme     README.md
@@ -29,7 +30,10 @@ password='correct horse'
 guest() {
   nsenter --target "${init[$1]}" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin HOME=/root TERM=dumb "${@:2}"
 }
-show_logs() { tail -n 20 "$work/screen" && guest 1 journalctl --no-pager -n 20; }
+show_logs() {
+  tail -n 20 "$work/screen" && guest 1 journalctl --no-pager -n 20
+  [ ! -e "$work/pager" ] || pages
+}
 booted() { init[$1]=$(ps -o pid= --ppid "$2" | tr -d ' ') && [ "$(cat "/proc/${init[$1]}/comm")" = systemd ]; }
 
 # start_machine N boots a machine that has the package in root's home directory, and an application on port 3000.
@@ -52,16 +56,34 @@ while (1) {
   close $c;
 }
 PERL
-  mkdir -p "$cgroup/n$1"
+  power_on "$1"
+}
+
+power_on() {
+  local own
+  mkdir -p "$cgroup"
+  own=$(mktemp -d "$cgroup/n$1.XXXXXX")
   (
-    echo "$BASHPID" >"$cgroup/n$1/cgroup.procs"
-    exec unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child "$self" --boot "$root"
+    echo "$BASHPID" >"$own/cgroup.procs"
+    exec unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child "$self" --boot "$work/n$1"
   ) &
   started+=($!)
+  outer[$1]=$!
   expect "n$1 boots" soon booted "$1" $!
   ip link add "v$1" up master br0 type veth peer name eth0 netns "${init[$1]}"
   guest "$1" sh -c "ip address add 10.0.0.$1/24 dev eth0 && ip link set eth0 up"
-  expect "and runs the application" soon guest "$1" systemd-run --unit wiki perl /root/wiki.pl
+  expect "and runs the application" soon start_wiki "$1"
+}
+
+start_wiki() { guest "$1" systemd-run --collect --unit wiki perl /root/wiki.pl; }
+
+# reboot_machine N shuts a machine down, and boots it as far as its enabled services.
+reboot_machine() {
+  guest "$1" systemctl poweroff || true # it may end before it has responded
+  wait "${outer[$1]}" || true
+  soon fails ip link show "v$1" >/dev/null 2>&1
+  power_on "$1"
+  guest "$1" systemctl start --no-block multi-user.target
 }
 
 start_network() {
@@ -86,6 +108,29 @@ JSON
   export CURL_CA_BUNDLE=$work/roots.pem
   cp "$work/ca.pem" "$work/n1/root"
 }
+
+# start_pager starts a webhook that appends each message to a file.
+start_pager() {
+  cat >"$work/pager.pl" <<'PERL'
+use IO::Socket::INET;
+$| = 1;
+$server = IO::Socket::INET->new(LocalAddr => "10.0.0.254:9000", Listen => 9) or die;
+while ($c = $server->accept) {
+  { local $/ = "\r\n\r\n"; ($length) = <$c> =~ /^Content-Length: (\d+)/mi }
+  read $c, $body, $length;
+  print "$body\n";
+  print $c "HTTP/1.0 204 No Content\r\n\r\n";
+  close $c;
+}
+PERL
+  perl "$work/pager.pl" >"$work/pager" &
+  started+=($!)
+}
+
+# pages prints the state and the ID of each alert that the pager has received, except those of usher warning test.
+pages() { jq -r '.alerts[] | select(.warning.code != "test") | "\(.state) \(.warning.id)"' "$work/pager"; }
+paged() { grep -qxF "$1" <(pages); }
+all_ended() { diff <(pages | sed -n 's/^began //p' | sort -u) <(pages | sed -n 's/^ended //p' | sort -u); }
 
 # browse URL TEXT prints the first page with that text to which ada gets from the URL, in a new Chromium.
 browse() { HOME=$work/reader "$work/browser" "$password" "$@"; }
@@ -153,6 +198,7 @@ run_command() {
     *'# on each'*) machines='1 2 3' ;;
     *'# on n2 and n3'* | *'# on the other'*) machines='2 3' ;;
     *'# on n2'*) machines=2 ;;
+    *'# on n4'*) machines=4 ;;
     *'# on your own computer'*) machines=0 ;;
   esac
   if [[ $1 == *' wiki --https' ]]; then
@@ -198,11 +244,16 @@ follow() {
 # start_apps follows the guide for apps as far as its first block, on each node. The image has the Debian package already.
 start_apps() { on='1 2 3' follow serve/apps 'Run your first app' '/^Then deploy/Q'; }
 
+# warns N FILTER prints the warnings of a node that match the filter of jq, and fails if there is none.
+warns() { guest "$1" usher status --output json | jq -e ".alarms[]? | select($2)"; }
+nothing_critical() { guest "$1" usher status --output json | jq -e '[.alarms[]? | select(.severity == "critical")] | ., . == []'; }
+
 quiet() { type_on 1 'sudo usher warning list' && shows 'nothing needs attention'; }
 
 # sign_in opens the application at one door, as the page asks the reader to.
 sign_in() {
   local form browser=(curl -fsSL -m 20 -b "$work/cookies$1" -c "$work/cookies$1" --resolve "wiki.example.com:443:10.0.0.$1")
+  rm -f "$work/cookies$1"
   form=$("${browser[@]}" -H 'Accept: text/html' -o "$work/form" -w '%{url_effective}' http://wiki.example.com/)
   grep -q 'name="password"' "$work/form" &&
     "${browser[@]}" -H 'Origin: https://wiki.example.com' -d username=ada --data-urlencode "password=$password" "$form" &&
@@ -224,8 +275,21 @@ first_cluster() {
 
 # guides leaves out the sections that need an outside service or an example's data, and the commands that never end.
 guides() {
-  local n
   first_cluster
+  apps_and_sign_in
+  monitoring
+  backup
+  licenses
+  files
+  tasks
+  nodes
+  healthy_cluster
+  outages
+  stopped_agent
+  missing_backup_disk
+}
+
+apps_and_sign_in() {
   trust "$work/roots.pem"
   start_apps
   follow serve/apps 'Run your first app' '1,/^Then deploy/{/^Then deploy/!d}; s/ --follow//'
@@ -233,11 +297,18 @@ guides() {
   follow serve/sign-in 'Local users' 's/--group finance/--group sales/'
   expect "ada opens the app, although no command for it had --https" browser_shows http://apps.example/sales/ 'Hello, ada.'
   follow serve/sign-in Grants
-  rm "$work/cookies2"
   expect "and the wiki, with her grant" sign_in 2
   follow serve/apps 'Let authors deploy'
   follow serve/apps 'Deploy a new version' '/rollback/d; / remove /d'
-  follow operate/monitoring Monitoring '/receiver add/d; /warning test/d'
+}
+
+monitoring() {
+  local n
+  start_pager
+  follow operate/monitoring Monitoring 's,https://hooks[^ ]*,http://10.0.0.254:9000/,; /warning test/d'
+  follow operate/monitoring 'Choose what is sent' '/--email/d'
+  run_command 'sudo usher warning test'
+  expect "the pager has the test" grep -F '"test"' "$work/pager"
   follow operate/monitoring Prometheus
   for n in 1 2 3; do
     expect "n$n serves its metrics" soon curl -fsS --cacert "$work/n1/root/usher-ca.pem" \
@@ -246,15 +317,127 @@ guides() {
   follow operate/monitoring 'Keep the logs of lost nodes'
   follow operate/administration 'Reach the API from other machines' '/^usher /d'
   expect "the console has its host" browser_shows https://admin.example.com/ 'Sign in'
+}
+
+backup() {
+  local unit=$work/n1/etc/systemd/system/usher.service.d
+  guest 1 mount --mkdir -t tmpfs -o mode=755 disk /backup # another disk, which no boot mounts
   follow operate/backup 'Schedule backups' '/systemctl edit/d; /^Name it in/Q'
-  guest 1 sh -ec 'mkdir -p /etc/systemd/system/usher.service.d
-    printf "[Service]\nReadWritePaths=/backup/usher\n" >/etc/systemd/system/usher.service.d/override.conf
-    echo "snapshot_dir: /backup/usher" >>/etc/usher/usher.yaml; systemctl daemon-reload; systemctl restart usher'
+  mkdir -p "$unit"
+  section operate/backup 'Schedule backups' | grep 'systemctl edit' | grep -oE '\[Service\]|ReadWritePaths=[^ ]+' >"$unit/override.conf"
+  section operate/backup 'Schedule backups' | grep '^snapshot_dir:' >>"$work/n1/etc/usher/usher.yaml"
+  expect "n1 restarts" guest 1 sh -ec 'systemctl daemon-reload; systemctl restart usher'
   run_command 'sudo usher status' 'voters 3 of 3 reachable'
   follow operate/backup 'Back up now' 's/documents/apps/g'
   echo "$recovery_key" >"$work/n1/root/recovery.key"
   follow operate/backup 'Test a backup'
   expect "ada still opens the app" browser_shows https://apps.example/sales/ 'Hello, ada.'
+}
+
+licenses() {
+  printf '%s\n' 'NUMBER_OF_CLUSTER_NODES;4' 'NAMED_CALS;50' >"$work/n1/root/site.lef"
+  echo 12345 >"$work/n1/root/control.txt"
+  follow qlik/licensing 'Apply a license'
+  run_command 'sudo usher application set wiki --seats'
+  follow qlik/licensing Seats
+  follow qlik/licensing 'Seats by group' 's/--group finance/--group sales/; /license release/d'
+  expect "ada opens the wiki" sign_in 1
+  expect "on a seat of her group" grep ada <(guest 1 usher license seats)
+}
+
+files() {
+  local n
+  guest 1 sh -ec 'useradd shiny; mkdir /srv/reports; echo north >/srv/reports/2029.csv; echo sales >/root/sales.qvw'
+  follow serve/files 'Create a library'
+  for n in 1 2 3; do expect "n$n has the file" soon guest "$n" grep sales /srv/usher/documents/sales.qvw; done
+  follow serve/files 'Upload and download' 's/^mysqldump/echo/'
+  follow serve/files 'Past versions' '/@812/d; / restore /d'
+  follow serve/files 'Writable folders' '/library set/d' # the next guide needs a library that is not writable
+  follow serve/files 'When nodes or disks fail'
+}
+
+tasks() {
+  local n
+  follow serve/tasks 'Schedule a task'
+  echo secret >"$work/n1/root/token.txt"
+  follow serve/tasks 'Call a URL' 's,https://crm.example.com,http://127.0.0.1:3000,'
+  for n in 1 2 3; do
+    cp "$work/n$n/usr/bin/true" "$work/n$n/usr/local/bin/export"
+    section serve/tasks 'Run a program' | grep -A 1 '^programs:' >>"$work/n$n/etc/usher/usher.yaml"
+    on=$n run_command 'sudo usher node reload'
+  done
+  follow serve/tasks 'Run a program'
+  # Neither application can reload a document.
+  follow serve/tasks 'Task chains' 's,--document report,--url http://127.0.0.1:3000/report,; s/after load/after nightly/'
+  follow serve/tasks 'Where a task runs'
+  follow serve/tasks 'Write files'
+  run_command 'sudo usher task run export --wait'
+  follow serve/tasks 'Failures and delays'
+  follow serve/tasks 'Pause and cancel' '/task cancel/d' # nothing runs
+}
+
+# nodes adds a fourth machine, and then replaces and removes that one instead of n3.
+nodes() {
+  local on_n4='s/^ *sudo \(usher join \|systemctl\|usher leave\).*/& # on n4/; s/\bn3\b/n4/'
+  follow operate/nodes 'Manage nodes'
+  start_machine 4
+  on=4 run_command 'sudo apt install ./usher_*.deb'
+  follow operate/nodes Add "$on_n4"
+  follow operate/nodes Drain 's/--deadline 30m/--deadline 5s/'
+  on=2 follow operate/nodes 'Start and stop'
+  follow operate/nodes 'Reload the configuration' '/^[a-z ]*: /d' # the file is unchanged
+  follow operate/nodes Replace "/^until /d; $on_n4"
+  follow operate/nodes Remove "$on_n4"
+  run_command 'sudo usher status' 'voters 3 of 3 reachable' 'nodes 3 of 3 alive'
+}
+
+healthy_cluster() {
+  local n
+  step 'after all guides, nothing is critical'
+  for n in 1 2 3; do
+    expect "ada signs in at n$n" soon sign_in "$n"
+    expect "n$n has no critical warning" soon nothing_critical "$n"
+  done
+  expect "the pager has been quiet" fails grep . <(pages)
+}
+
+# outages leaves the first application down while the second one fails. A message can take 50 seconds, and that of an end 90.
+outages() {
+  local n
+  step 'two applications fail, one after the other'
+  for n in 1 2 3; do guest "$n" systemctl stop wiki; done
+  expect "the wiki's outage pages" retry 200 paged 'began application_unavailable/wiki'
+  expect "and the apps are not blamed" fails paged 'began application_unavailable/apps'
+  for n in 1 2 3; do guest "$n" systemctl stop usher-apps; done
+  expect "the apps' outage pages too" retry 200 paged 'began application_unavailable/apps'
+
+  step 'they recover, one after the other'
+  for n in 1 2 3; do expect "the wiki starts on n$n" start_wiki "$n"; done
+  expect "the wiki's recovery arrives" retry 360 paged 'ended application_unavailable/wiki'
+  expect "while the apps' outage stays open" fails paged 'ended application_unavailable/apps'
+  for n in 1 2 3; do guest "$n" systemctl start usher-apps; done
+  expect "the apps' recovery arrives" retry 360 paged 'ended application_unavailable/apps'
+  expect "and the pager has no open alert" soon all_ended
+}
+
+stopped_agent() {
+  step 'an agent is stopped'
+  guest 2 systemctl stop usher
+  type_on 2 'sudo usher doctor' || true # it fails if a check does
+  expect "doctor checks the node" shows 'ok configuration ...' '... agent ...' '... disk latency ...'
+  on=2 run_command 'sudo usher debug --output-file debug.tar.gz'
+  expect "debug has collected the checks" grep doctor <(tar -tzf "$work/n2/root/debug.tar.gz")
+  guest 2 systemctl start usher
+  run_command 'sudo usher status' 'voters 3 of 3 reachable'
+}
+
+missing_backup_disk() {
+  step 'a node boots without its backup disk'
+  reboot_machine 1
+  expect "the disk is missing" guest 1 test ! -e /backup/usher
+  expect "the agent starts" soon guest 1 systemctl is-active usher
+  expect "its door serves ada" soon sign_in 1
+  expect "and it warns of the disk" retry 120 warns 1 '.text | contains("/backup")'
 }
 
 intranet() {
@@ -457,7 +640,7 @@ stop_all() {
 # inside FUNCTION runs in new namespaces, and calls the function once the machines are up.
 inside() {
   local n
-  cgroup=$(own_cgroup)/printed-test-$$ init=() started=() token='' recovery_key='' user=(env -C /root)
+  cgroup=$(own_cgroup)/printed-test-$$ init=() outer=() started=() token='' recovery_key='' user=(env -C /root)
   unset HTTP_PROXY HTTPS_PROXY ALL_PROXY http_proxy https_proxy all_proxy "${!USHER_@}"
   trap 'stop_all 2>/dev/null' EXIT
   start_network

@@ -359,7 +359,8 @@ func (v View) SeatsClosed(now Stamp) *SeatRefusal {
 	return seatAllocatorAt(v.txn, max(now, v.now)).closed()
 }
 
-// NewcomersRefused returns why every user without a seat would be rejected now, or "" if some could get a seat.
+// NewcomersRefused returns why every user without a seat would be rejected now. It returns "" if some could get a seat, or if the
+// operator has chosen to admit only the holders of seats. No command calls it, so its result may differ between releases.
 func (v View) NewcomersRefused(now Stamp) string {
 	s := seatAllocatorAt(v.txn, max(now, v.now))
 	if why := s.closed(); why != nil {
@@ -374,15 +375,48 @@ func (v View) NewcomersRefused(now Stamp) string {
 			return ""
 		}
 	}
-	if UserSource.In(v) == SourceNone {
+
+	if UserSource.In(v) == SourceNone && v.anonymousUsersNeedSeats() {
 		return "the remaining license seats require identified users, but user.source is none"
 	}
+	return s.assignmentsRefused(LicenseAssign.In(v))
+}
+
+// anonymousUsersNeedSeats reports whether an engine takes seats although its application does not identify its users.
+func (v View) anonymousUsersNeedSeats() bool {
+	owners := v.Owners()
+	for _, n := range v.Nodes() {
+		for _, engine := range n.Engines {
+			a := OwnerOf(owners, engine)
+			if (a == nil || a.Seats) && UserSource.In(v.For(a)) == SourceNone {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// assignmentsRefused is the part of NewcomersRefused that applies if only named and document seats remain. assigns is license.assign.
+func (s *seatAllocator) assignmentsRefused(assigns string) string {
+	hasGroups := count(s.txn, tableSeatGroups) > 0
 	for _, k := range []SeatKind{SeatNamed, SeatDocument} {
-		if assigns := LicenseAssign.In(v); s.owned.room(k, &s.count) > 0 && (assigns == "both" || assigns == string(k)) {
+		isAutomatic := assigns == "both" || assigns == string(k) || k == SeatNamed && hasGroups
+		if isAutomatic && s.owned.room(k, &s.count) > 0 {
 			return ""
 		}
 	}
-	return "all license seats are taken"
+
+	// Users expect a seat if their group gets seats, or if the license has some for everyone. These have run out.
+	hasSeatsForAnyone := s.owned.Session+s.owned.Usage+s.count.Usage > 0
+	hasSeatsForHolders := s.owned.Named+s.owned.Document+s.owned.Tokens > 0
+	isByHand := assigns == "none" && hasSeatsForHolders && !hasGroups
+	switch {
+	case !isByHand || hasSeatsForAnyone:
+		return "all license seats are taken"
+	case s.count.Named+s.count.Document == 0:
+		return "license.assign is none, and no user or group has been assigned a seat"
+	}
+	return ""
 }
 
 // SeatsLimited reports whether sessions need seats.

@@ -612,3 +612,37 @@ func TestOldDuplicateLicenseReportsAreForgotten(t *testing.T) {
 		t.Errorf("%d duplicate clusters are stored, want only the one of the last day", n)
 	}
 }
+
+func TestNewcomersAreReportedAsRefusedOnlyIfTheyExpectASeat(t *testing.T) {
+	const taken = "all license seats are taken"
+	named, sessions := Term{Kind: SeatNamed, Count: 2}, Term{Kind: SeatSession, Count: 1}
+	byHand, group := &SetSetting{Key: "license.assign", Value: "none"}, &PutSeatGroup{Group: "finance", Seats: true}
+	ada, ben := &AssignSeat{Kind: SeatNamed, User: "ada"}, &AssignSeat{Kind: SeatNamed, User: "ben"}
+
+	for _, c := range []struct {
+		name     string
+		terms    []Term
+		commands []Command
+		want     string
+	}{
+		{"a group can get seats", []Term{named}, []Command{byHand, group, ada}, ""},
+		{"a group finds no seat", []Term{named}, []Command{byHand, group, ada, ben}, taken},
+		{"some seats are assigned by hand", []Term{named}, []Command{byHand, ada}, ""},
+		{"all seats are assigned by hand", []Term{named}, []Command{byHand, ada, ben}, ""},
+		{"no seat is assigned by hand", []Term{named}, []Command{byHand}, "license.assign is none, and no user or group has been assigned a seat"},
+		{"automatic seats have run out", []Term{named}, []Command{ada, ben}, taken},
+		{"session seats have run out", []Term{named, sessions}, []Command{byHand, ada, take(1, "eve", "")}, taken},
+	} {
+		r := newReplica(t).init()
+		r.upgrade(levelPortal)
+		r.must(&SetSetting{Key: "user.source", Value: SourceHeader})
+		r.license(c.terms...)
+		for _, command := range c.commands {
+			r.must(command)
+		}
+
+		if got := r.f.View().NewcomersRefused(r.f.View().now); got != c.want {
+			t.Errorf("%s: NewcomersRefused() = %q, want %q", c.name, got, c.want)
+		}
+	}
+}

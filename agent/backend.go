@@ -131,6 +131,7 @@ func (b *backend) Local() rpc.Local {
 	out.Stalling = b.store.Stalling()
 	out.OwnFolders = b.files.OwnFolders()
 	out.Refuses = b.newcomers.refused()
+	out.Outages = b.newcomers.outages()
 	out.SignIn = b.projection.LastSignIn()
 	for _, d := range b.store.Differing() {
 		out.Differing = append(out.Differing, d.Node)

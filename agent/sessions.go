@@ -10,6 +10,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
@@ -123,8 +124,31 @@ func (n newcomers) refused() string {
 	if why != "" {
 		return why
 	}
+	return n.refusedByCluster()
+}
+
+// refusedByCluster returns why the cluster's configuration or license refuses new users, or "".
+func (n newcomers) refusedByCluster() string {
 	if why := cmp.Or(n.ports.Refusal(), grant.Refusal(n.View())); why != "" {
 		return why
 	}
 	return n.View().NewcomersRefused(fsm.StampOf(n.Now()))
+}
+
+// outages lists the applications that have lost their last open engine.
+func (n newcomers) outages() (out []rpc.Outage) {
+	all, applications := n.door.Outages()
+	for _, o := range all {
+		out = append(out, rpc.Outage{
+			Application: cmp.Or(o.Application, fsm.DefaultApplication), Reason: o.Reason, Unreported: o.Unreported,
+			OnlyCause: applications == 1 && !n.refusedDespiteEngines(),
+		})
+	}
+	return out
+}
+
+// refusedDespiteEngines reports whether the door would refuse new users even if every application had an open engine.
+func (n newcomers) refusedDespiteEngines() bool {
+	hasExpired := n.certs != nil && !n.certs.Ended().IsZero()
+	return hasExpired || n.door.SignInFault() != "" || n.refusedByCluster() != ""
 }

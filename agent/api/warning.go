@@ -147,6 +147,9 @@ const WarnEngineFailing = "engine_failing"
 // WarnEdgeUnreachable is the code of the warning that no door is connected to an edge.
 const WarnEdgeUnreachable = "edge_unreachable"
 
+// WarnApplicationUnavailable is the code of the warning that an application has lost its last engine that accepts new sessions.
+const WarnApplicationUnavailable = "application_unavailable"
+
 // Codes of warnings about applications.
 const (
 	WarnNoEngine       = "no_engine"        // the patterns of an application match no engine
@@ -177,7 +180,7 @@ func WarningCodes() []string {
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 		WarnLibraryEmptied, WarnLibraryOldInput, WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites, WarnTaskSkipped,
 		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed, WarnGrantReach, WarnPublicOnly, WarnSingleRoute,
-		WarnAppStale,
+		WarnAppStale, WarnApplicationUnavailable,
 	}
 }
 

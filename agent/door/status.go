@@ -211,16 +211,70 @@ func (d *Door) Refuses() string {
 	return cmp.Or(set.availability(d.balancer.Engines(dir, set.forBalancer(), ""), false), set.providerFault())
 }
 
+// SignInFault returns why a required sign-in fails at this door, or "". Refuses reports it only if all applications have an open engine.
+func (d *Door) SignInFault() string { return d.settings().providerFault() }
+
+// Outage describes an application none of whose engines accepts new sessions.
+type Outage struct {
+	Application string // "" is the default one
+	Reason      string // as in Refuses
+	Unreported  bool   // none of the engines' nodes has reported to this agent, so Refuses does not mention the application
+}
+
+// Outages lists the applications that have lost their last open engine, by name, and counts those that have engines. It skips
+// applications in maintenance.
+func (d *Door) Outages() (outages []Outage, applications int) {
+	dir, set := d.cfg.Directory(), d.settings()
+	if dir == nil || set.areUnusable() {
+		return nil, 0
+	}
+
+	reported := d.balancer.Engines(dir, set.forBalancer(), "")
+	for _, a := range set.all() {
+		engines := a.own(slices.Clone(reported))
+		isUnreported := len(engines) == 0
+		if isUnreported {
+			engines = a.own(slices.Clone(dir.Unreported))
+		}
+		if len(engines) == 0 {
+			continue
+		}
+		applications++
+
+		// The first report of a running node is about to arrive.
+		isStarting := isUnreported && slices.ContainsFunc(engines, func(c placement.Candidate) bool { return c.Status == peer.StatusAlive })
+		why := balancer.DescribeClosed(a.ofApplication(), engines, false)
+		if why != "" && !isStarting && a.Application.closed == nil {
+			outages = append(outages, Outage{Application: a.Application.Name, Reason: why, Unreported: isUnreported})
+		}
+	}
+
+	slices.SortFunc(outages, func(a, b Outage) int { return cmp.Compare(a.Application, b.Application) })
+	return outages, applications
+}
+
+// ofApplication names the application for balancer.DescribeClosed.
+func (s *Settings) ofApplication() string {
+	switch {
+	case s.applications == nil:
+		return ""
+	case s.Application.Name == "":
+		return " of the default application"
+	}
+	return " of application " + s.Application.Name
+}
+
 // availability explains which applications have no engine that accepts new sessions, or returns "". If waits is true, it also
 // mentions those whose new users must wait for a busy engine. It skips applications that have no engines or are in maintenance.
 func (s *Settings) availability(all []placement.Candidate, waits bool) string {
 	if s.applications == nil {
 		return balancer.DescribeClosed("", all, waits)
 	}
-	notes := []string{balancer.DescribeClosed(" of the default application", s.applications.fallback.own(slices.Clone(all)), waits)}
+	fallback := s.applications.fallback
+	notes := []string{balancer.DescribeClosed(fallback.ofApplication(), fallback.own(slices.Clone(all)), waits)}
 	for _, name := range slices.Sorted(maps.Keys(s.applications.named)) {
 		if a := s.applications.named[name]; a.Application.closed == nil {
-			notes = append(notes, balancer.DescribeClosed(" of application "+name, a.own(slices.Clone(all)), waits))
+			notes = append(notes, balancer.DescribeClosed(a.ofApplication(), a.own(slices.Clone(all)), waits))
 		}
 	}
 	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -25,6 +26,10 @@ type EngineNode struct {
 	Duties     map[Duty]Ability // lacks those for which it is Unable
 	Traits     string           // see TraitsOf
 }
+
+// RestartGrace is how long a planned restart may take, which may include a reboot. Until then, the node keeps its place, and no warning
+// reports it.
+const RestartGrace = 10 * time.Minute
 
 // StandbyChange is one change of the active nodes.
 type StandbyChange struct {

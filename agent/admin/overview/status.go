@@ -66,7 +66,7 @@ func (s State) nodeStatus(n *fsm.Node) peer.Status {
 	switch {
 	case n.ID == s.Self:
 		return peer.StatusAlive
-	case p == nil && s.deps.Statistics.Absences.Stopped(n.ID): // Gossip has no entry for the node, but the other nodes saw it stop.
+	case p == nil && !s.deps.Statistics.Absences.StoppedAt(n.ID).IsZero(): // Gossip has no entry, but the other nodes saw it stop.
 		return peer.StatusLeft
 	case p == nil && (now.Sub(s.Local.Started) < startTime || now.Sub(n.Joined.Time()) < startTime):
 		return peer.StatusUnknown

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -100,7 +101,7 @@ func callerWarnings(c *rest.Call) []api.Warning {
 
 // critical lists the codes of warnings about conditions that lock users out, prevent all changes, or endanger data.
 var critical = []string{api.WarnNewUsersRefused, api.WarnNoState, api.WarnNoQuorum, api.WarnStatesDiffer, api.WarnNobodyGranted,
-	api.WarnNoEngine, api.WarnLibraryMissing, api.WarnBackupOverdue}
+	api.WarnNoEngine, api.WarnLibraryMissing, api.WarnBackupOverdue, api.WarnApplicationUnavailable}
 
 // NewWarning builds a warning and derives its ID and severity. next is the advice, and may be empty.
 func NewWarning(code string, about api.WarningObject, text, next string) api.Warning {
@@ -117,7 +118,7 @@ func NewWarning(code string, about api.WarningObject, text, next string) api.War
 // collectWarnings returns the warnings about the cluster, most urgent first.
 func (s State) collectWarnings() []api.Warning {
 	nodes := s.Nodes()
-	out := slices.Concat(s.newUserWarnings(), s.quorumWarnings(), s.nodeWarnings(nodes), SiteWarnings(Sites(nodes)))
+	out := slices.Concat(s.newUserWarnings(), s.outageWarnings(), s.quorumWarnings(), s.nodeWarnings(nodes), SiteWarnings(Sites(nodes)))
 	out = append(out, edgeWarnings(s.edges())...)
 	for _, of := range s.deps.Warnings {
 		out = append(out, of(s)...)
@@ -347,6 +348,10 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name),
 				"node "+n.Name+" was stopped and has not returned"+noStandbyText(n, nodes),
 				"start it; drain a node before a planned stop; if it is no longer needed: usher node remove "+n.Name))
+		case s.missesRestart(n):
+			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name),
+				"node "+n.Name+" has not returned from its planned restart",
+				"start it; if it is meant to stay down: usher node drain "+n.Name))
 		case n.Status != peer.StatusLeft && unreachable:
 			// Use the code for a failed node, so that the warning's ID stays the same while the gossip status flaps.
 			out = append(out,
@@ -382,6 +387,17 @@ func (s State) staysStopped(n api.Node) bool {
 		return false
 	}
 	return n.State == peer.StateActive || s.View.Node(n.ID).Waits()
+}
+
+// missesRestart reports whether a node has shut down for a planned restart, and has not returned in the time that a reboot may take.
+func (s State) missesRestart(n api.Node) bool {
+	if n.Status != peer.StatusLeft || n.Restart == nil {
+		return false
+	}
+
+	// Gossip knows only what happened since this agent started. The absences include what other nodes saw before.
+	stopped := cmp.Or(s.deps.Statistics.Absences.StoppedAt(n.ID), n.Since)
+	return s.Now.Time().Sub(stopped) >= placement.RestartGrace
 }
 
 func engineWarnings(n api.Node, load peer.Load) []api.Warning {

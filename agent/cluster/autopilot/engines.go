@@ -14,8 +14,6 @@ import (
 const (
 	// startGrace is how long an engine that is starting may take to become healthy.
 	startGrace = 5 * time.Minute
-	// plannedGrace is how long a node keeps its place during a planned restart, which may include a reboot.
-	plannedGrace = 10 * time.Minute
 )
 
 // engineHistory is what the leader has seen of the health of one application's engines on one node, in its term.
@@ -159,6 +157,6 @@ func duringRestart(n placement.EngineNode, r *fsm.Restart, away time.Duration) p
 	if r.Then == peer.StateStandby { // it has no place to keep, and cannot take one now
 		return placement.EngineNode{ID: n.ID, Name: n.Name, Priority: n.Priority, State: peer.StateStandby}
 	}
-	n.Lost, n.Restarting, n.Drained = away >= plannedGrace, false, false
+	n.Lost, n.Restarting, n.Drained = away >= placement.RestartGrace, false, false
 	return n
 }

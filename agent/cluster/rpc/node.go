@@ -76,7 +76,8 @@ type Local struct {
 	Warnings []string      `json:"warnings"` // the texts of Notices
 	Notices  []node.Notice `json:"-"`
 
-	Refuses   string     `json:"refuses,omitempty"`   // why the door refuses all new users
+	Refuses   string     `json:"refuses,omitempty"` // why the door refuses all new users
+	Outages   []Outage   `json:"-"`
 	Differing []peer.ID  `json:"differing,omitempty"` // nodes whose replicated state differs from this node's
 	Stalling  []peer.ID  `json:"-"`                   // see consensus.Store.Stalling
 	Count     *api.Count `json:"count,omitempty"`
@@ -88,6 +89,15 @@ type Local struct {
 
 	SignIn *account.Attempt `json:"sign_in,omitempty"` // the latest response from the active identity provider
 	Ports  *Ports           `json:"ports,omitempty"`   // nil while the node is starting
+}
+
+// Outage describes an application none of whose engines accepts new sessions, as the node's door sees it.
+type Outage struct {
+	Application string
+	Reason      string
+	Unreported  bool // none of the engines' nodes has reported since this agent started
+	// OnlyCause means that no other application has engines, and that the door has no other reason to refuse new users.
+	OnlyCause bool
 }
 
 // Ports is the result of a node's latest attempt to open the ports for the applications with door.https.

@@ -92,11 +92,17 @@ func (a *Absences) Fill(others []api.Figures, now time.Time) {
 	a.prune(now)
 }
 
-// Stopped reports whether a node is currently absent after a graceful shutdown.
-func (a *Absences) Stopped(id peer.ID) bool {
+// StoppedAt returns when a node that is currently absent shut down gracefully. It returns the zero time for any other node.
+func (a *Absences) StoppedAt(id peer.ID) time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.ContainsFunc(a.all, func(x api.Absence) bool { return x.Node.ID == id && x.Stopped && x.Until.IsZero() })
+
+	for _, x := range a.all {
+		if x.Node.ID == id && x.Stopped && x.Until.IsZero() {
+			return x.From
+		}
+	}
+	return time.Time{}
 }
 
 // Since returns the absences that had not ended before t.

@@ -1,0 +1,196 @@
+package clustertest
+
+import (
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// pagedWithin covers the detection of a fault or its end, the tracker's wait, and the pause between two messages.
+const pagedWithin = 2 * time.Minute
+
+// newPager returns a receiver of critical warnings.
+func newPager(c *Cluster) *webhook {
+	p := newWebhook(c, "pager", "10.8.0.1")
+	critical := api.ReceiverChange{ReceiverSpec: api.ReceiverSpec{Severity: api.SeverityCritical}}
+	c.succeeds(c.Up()[0].API().PutReceiver(c.T.Context(), "pager", critical))
+	return p
+}
+
+// newTwoApplications returns a cluster in which n4 serves the application wiki, n5 serves hr, and the voters have no engines.
+func newTwoApplications(t *testing.T) (c *Cluster, wiki, hr *fakeEngine) {
+	c = New(t, 5, func(n *Node) {
+		switch n.Name {
+		case "n4":
+			wiki = newFakeEngine(t, n)
+			n.Config.Engines = []string{"wiki=http://" + wiki.addr()}
+		case "n5":
+			hr = newFakeEngine(t, n)
+			n.Config.Engines = []string{"hr=http://" + hr.addr()}
+		default:
+			n.Config.Engines = []string{"none"}
+		}
+	})
+	for _, name := range []string{"wiki", "hr"} {
+		spec := api.ApplicationSpec{Hosts: []string{name + ".example"}, Engines: []string{name}}
+		c.succeeds(c.Node(1).API().PutApplication(t.Context(), name, spec))
+	}
+	c.Settle()
+	return c, wiki, hr
+}
+
+func TestEachApplicationsOutageAndRecoveryIsPaged(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, wiki, hr := newTwoApplications(t)
+		p := newPager(c)
+
+		// A quick restart pages nobody.
+		wiki.down()
+		time.Sleep(10 * time.Second)
+		wiki.up()
+		time.Sleep(pagedWithin)
+		p.wantStates("")
+
+		wiki.down()
+		time.Sleep(pagedWithin)
+		p.wantStates("application_unavailable/wiki", "began")
+		p.wantStates("application_unavailable/hr")
+
+		hr.down()
+		time.Sleep(pagedWithin)
+		p.wantStates("application_unavailable/hr", "began")
+
+		wiki.up()
+		time.Sleep(pagedWithin)
+		p.wantStates("application_unavailable/wiki", "began", "ended")
+		p.wantStates("application_unavailable/hr", "began")
+
+		// Maintenance is no outage.
+		spec := api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"hr"}, Maintenance: "Later."}
+		c.succeeds(c.Node(1).API().PutApplication(t.Context(), "hr", spec))
+		time.Sleep(pagedWithin)
+		p.wantStates("application_unavailable/hr", "began", "ended")
+		p.wantStates("new_users_refused", "began", "ended")
+	})
+}
+
+// Agents that start while a node is down have no report of its engines.
+func TestOutageOfAnUnreportedApplicationIsPagedOnlyAfterTheTimeForAReboot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _, _ := newTwoApplications(t)
+		p := newPager(c)
+		restartAllBut := func(down *Node) {
+			for _, n := range c.Up() {
+				n.Stop()
+			}
+			for _, n := range c.nodes {
+				if n != down {
+					n.Start()
+				}
+			}
+			c.WaitCentral()
+		}
+
+		restartAllBut(c.Node(4))
+		time.Sleep(9 * time.Minute)
+		p.wantStates("application_unavailable")
+		time.Sleep(time.Minute + pagedWithin)
+		p.wantStates("application_unavailable/wiki", "began")
+
+		// Another start does not announce a recovery.
+		restartAllBut(c.Node(4))
+		time.Sleep(pagedWithin)
+		p.wantStates("application_unavailable", "began")
+	})
+}
+
+func TestOnlyApplicationPagesOnceForEachCause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterWithEngines(t, 1)
+		p, engine, client := newPager(c.Cluster), c.engines["n1"], c.apis["n1"]
+		outage := func() {
+			engine.down()
+			time.Sleep(pagedWithin)
+			engine.up()
+			time.Sleep(2 * pagedWithin)
+		}
+
+		outage()
+		p.wantStates("new_users_refused", "began", "ended")
+		p.wantStates("application_unavailable")
+
+		// The only seat is taken, so new_users_refused stands.
+		c.license("NUMBER_OF_CLUSTER_NODES;1\nSESSION_CALS;1")
+		c.Settle()
+		user := c.NewBrowser(c.Node(1))
+		for range 2 { // A client that never returns its cookie does not keep a seat.
+			if r := user.Get("/doc/sales"); r.status != http.StatusOK {
+				t.Fatalf("GET: %v, want 200", r)
+			}
+		}
+		time.Sleep(pagedWithin)
+		p.wantStates("new_users_refused", "began", "ended", "began")
+		outage()
+		p.wantStates("application_unavailable/default", "began", "ended")
+
+		// Seats become free just when the engine fails, so the alert about them never ends.
+		c.succeeds(client.ApplyLicense(t.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;1\nSESSION_CALS;9"}))
+		engine.down()
+		time.Sleep(pagedWithin)
+		p.wantStates("new_users_refused", "began", "ended", "began")
+		p.wantStates("application_unavailable/default", "began", "ended", "began")
+	})
+}
+
+func TestNodeThatDoesNotReturnFromItsRestartIsReported(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 5)
+		p, client, ctx := newWebhook(c, "up", "10.8.0.1"), c.Node(1).API(), t.Context()
+		c.succeeds(client.Drain(ctx, "n4", api.StateChange{UntilRestart: true}))
+		c.succeeds(client.Drain(ctx, "n5", api.StateChange{}))
+		c.Node(4).Stop()
+		c.Node(5).Stop()
+
+		// Restarts of the other nodes neither shorten nor extend the wait.
+		time.Sleep(5 * time.Minute)
+		for _, n := range c.Up() {
+			n.Stop()
+			n.Start()
+			c.WaitCentral()
+			time.Sleep(time.Minute)
+		}
+		time.Sleep(time.Minute)
+		p.wantStates("node_failed")
+		time.Sleep(time.Minute + pagedWithin)
+		p.wantStates("node_failed/n4", "began")
+
+		c.Node(4).Start()
+		time.Sleep(pagedWithin)
+		p.wantStates("node_failed/n4", "began", "ended")
+		p.wantStates("node_failed/n5")
+	})
+}
+
+func TestNamedSeatsNeedIdentifiedUsersOnlyWhereSeatsAreTaken(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterWithEngines(t, 1)
+		c.license("NUMBER_OF_CLUSTER_NODES;1\nNAMED_CALS;5")
+
+		for _, takesSeats := range []bool{true, false} {
+			spec := api.ApplicationSpec{Hosts: []string{"wiki.example"}, Engines: []string{"fake"}, Seats: takesSeats}
+			c.succeeds(c.apis["n1"].PutApplication(t.Context(), "wiki", spec, api.Widen(api.WidenAllow)))
+			c.Settle()
+			if w, got := warningsOf(c.Node(1))[api.WarnNewUsersRefused]; got != takesSeats {
+				t.Errorf("an anonymous application with seats %t: the warning is %+v, want one only with seats", takesSeats, w)
+			}
+		}
+	})
+}

@@ -176,3 +176,16 @@ func TestDoctorReportsAnAgentThatHangs(t *testing.T) {
 		t.Errorf("doctor: exit %d, %s; want a failure that names process 77 and the address", code, out)
 	}
 }
+
+func TestDoctorChecksAStoppedAgentWhoseAPIListensOnAllInterfaces(t *testing.T) {
+	f := newFixture(t)
+	e := &fakeExaminer{}
+	f.host.Examiner = e
+	f.Vars["USHER_API"] = strings.TrimPrefix(refusingAddress(t), "127.0.0.1")
+	f.Vars["USHER_API_TLS"] = "internal"
+
+	_, out, stderr := f.Do("doctor")
+	if e.lastRead.API.Listen != f.Vars["USHER_API"] || !strings.Contains(out, "https://127.0.0.1:") {
+		t.Errorf("doctor printed %q and %q, want the checks for an agent that does not respond on loopback", out, stderr)
+	}
+}

@@ -121,13 +121,18 @@ func (p *Program) HasToken(c *cli.Context) bool {
 
 // listenAddress returns the URL of the admin API that cfg configures, or "" if the API does not listen on TCP.
 func listenAddress(cfg config.Config) string {
+	address := cfg.API.Listen
+	if strings.HasPrefix(address, ":") { // The API listens on all interfaces, and a URL needs a host.
+		address = "127.0.0.1" + address
+	}
+
 	switch {
-	case cfg.API.Listen == "":
+	case address == "":
 		return ""
 	case cfg.API.HasTLS():
-		return "https://" + cfg.API.Listen
+		return "https://" + address
 	}
-	return "http://" + cfg.API.Listen
+	return "http://" + address
 }
 
 // Token returns the caller's API token, or "" if there is none (a socket needs none). It falls back to the admin token in the data

@@ -49,7 +49,7 @@ start_machine() {
   cat >"$root/root/wiki.pl" <<'PERL'
 use IO::Socket::INET;
 $SIG{CHLD} = "IGNORE";
-$server = IO::Socket::INET->new(LocalAddr => "127.0.0.1:3000", Listen => 99) or die;
+$server = IO::Socket::INET->new(LocalAddr => "127.0.0.1:3000", Listen => 99, ReuseAddr => 1) or die;
 while (1) {
   $c = $server->accept or next;
   unless (fork) { sysread $c, $_, 65536; print $c "HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n\r\nthe wiki\n"; exit }
@@ -322,7 +322,7 @@ monitoring() {
 backup() {
   local unit=$work/n1/etc/systemd/system/usher.service.d
   guest 1 mount --mkdir -t tmpfs -o mode=755 disk /backup # another disk, which no boot mounts
-  follow operate/backup 'Schedule backups' '/systemctl edit/d; /^Name it in/Q'
+  follow operate/backup 'Schedule backups' '/systemctl edit/d; /yaml$/Q'
   mkdir -p "$unit"
   section operate/backup 'Schedule backups' | grep 'systemctl edit' | grep -oE '\[Service\]|ReadWritePaths=[^ ]+' >"$unit/override.conf"
   section operate/backup 'Schedule backups' | grep '^snapshot_dir:' >>"$work/n1/etc/usher/usher.yaml"

@@ -27,6 +27,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/library"
+	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/placement/document"
@@ -51,6 +52,7 @@ type backend struct {
 	calls      *rpc.Client
 	snapshot   snapshot.Source
 	saver      *snapshot.Saver
+	logs       *logarchive.Writer
 	addrs      Addrs
 	doorDrain  lockedDoorDrain
 	awaited    func(fsm.View) int // see drainer.awaited
@@ -280,8 +282,35 @@ func (b *backend) RemoveNode(ctx context.Context, p fsm.Proposal, force bool) (f
 			return fsm.Result{}, &fsm.Error{Code: fsm.CodeState, Message: why + "; use --force to remove it anyway"}
 		}
 	}
+
+	// A failure must not block the removal, because a node is often removed for being broken.
+	if err := b.archiveLogsOf(ctx, cmd.ID); err != nil {
+		b.Log.Warn().Err(err).Str(logs.Peer, string(cmd.ID)).Msg("cannot archive the last logs of a node before its removal")
+	}
 	return b.store.Apply(ctx, p)
 }
+
+// lastLogsTimeout leaves time for the removal itself, even after a slow check of the node's files.
+const lastLogsTimeout = 3 * time.Second
+
+// archiveLogsOf has a running node archive its logs, which it can no longer do once it is removed.
+func (b *backend) archiveLogsOf(ctx context.Context, id peer.ID) error {
+	ctx, cancel := context.WithTimeout(ctx, lastLogsTimeout)
+	defer cancel()
+
+	isAlive := func(p peer.Peer) bool { return p.ID == id && p.Status == peer.StatusAlive }
+	switch {
+	case !fsm.LogArchive.In(b.View()):
+		return nil
+	case id == b.Self:
+		return b.ArchiveLogs(ctx)
+	case slices.ContainsFunc(b.Peers(), isAlive):
+		return b.calls.ArchiveLogs(ctx, id)
+	}
+	return nil
+}
+
+func (b *backend) ArchiveLogs(ctx context.Context) error { return b.logs.Flush(ctx) }
 
 func (b *backend) Admit(ctx context.Context, r pki.JoinRequest, via peer.ID) (pki.JoinAnswer, *pki.JoinError) {
 	return b.joins.AdmitForwarded(ctx, r, via)

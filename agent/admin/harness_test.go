@@ -432,6 +432,8 @@ func (b *fakeBackend) CommittedEntry(uint64) disk.Fingerprint { return disk.Fing
 
 func (b *fakeBackend) NoteFork(peer.ID) {}
 
+func (b *fakeBackend) ArchiveLogs(context.Context) error { return nil }
+
 func (b *fakeBackend) Raft() rest.RaftStatus {
 	leader, quorum := b.state()
 	s := rest.RaftStatus{

@@ -566,6 +566,7 @@ func accessTable() map[string]accessRule {
 		"POST /v1/internal/dialback":                    {peers: "server"},
 		"GET /v1/internal/boot":                         {peers: "server"},
 		"POST /v1/internal/fork":                        {peers: "server"},
+		"POST /v1/internal/archive-logs":                {peers: "server"},
 		"POST /v1/internal/forget":                      {peers: "server"},
 		"GET /v1/internal/clock":                        {peers: "server"},
 		"GET /v1/internal/audit":                        {peers: "server"},

@@ -164,3 +164,38 @@ func TestArchivedLogsExpire(t *testing.T) {
 		}
 	})
 }
+
+func TestRemovalArchivesTheNodesLastLogs(t *testing.T) {
+	t.Parallel()
+	for name, asked := range map[string]int{"through another node": 1, "through the node itself": 2} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := New(t, 2, func(n *Node) { n.Ring = new(logs.Ring) })
+				ctx, leaving, client := t.Context(), c.Node(2), c.Node(1).API()
+				set(t, leaving, "log.archive", "true")
+				c.Eventually(time.Minute, "replicas", func() bool { l, _ := client.Library(ctx, fsm.LogLibrary); return l.Whole == 2 })
+
+				run := leaving.runPrinting("42 rows")
+				testkit.OK(t, c.Node(asked).API().RemoveNode(ctx, "n2", false))
+				_ = leaving.Ended()
+				time.Sleep(time.Minute)
+
+				if out, err := client.Output(ctx, run.ID, 0, 0); err != nil || !strings.Contains(out.Text, "42 rows") {
+					t.Errorf("the output after the removal: %+v, %v; want \"42 rows\"", out, err)
+				}
+			})
+		})
+	}
+}
+
+func TestNodeThatCannotArchiveItsLogsIsRemovedAnyway(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 4)
+		set(t, c.Node(1), "log.archive", "true")
+		c.Settle()
+
+		c.Node(4).Crash() // Gossip still takes it for alive.
+		testkit.OK(t, c.Node(1).API().RemoveNode(t.Context(), "n4", true))
+	})
+}

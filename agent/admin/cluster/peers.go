@@ -23,7 +23,12 @@ func (h *handlers) peerRoutes() []rest.Route {
 		rest.InternalRoute(http.MethodPost, "/v1/internal/reach", "Try a new connection to the caller", h.internalReach),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/local", "Show this node's local data", internalLocal),
 		rest.InternalRoute(http.MethodPost, "/v1/internal/doctor", "Check this node", h.runDoctor),
+		rest.InternalRoute(http.MethodPost, "/v1/internal/archive-logs", "Archive this node's newest logs", internalArchiveLogs),
 	}
+}
+
+func internalArchiveLogs(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	return api.Nothing{}, c.Backend().ArchiveLogs(c.BoundedContext())
 }
 
 func internalMove(c *rest.Call, in rpc.MoveRequest) (api.Nothing, error) {

@@ -72,6 +72,8 @@ type Backend interface {
 	// RemoveNode applies p, whose command is a *fsm.RemoveNode. Unless force is set, it first checks that the remaining voters keep
 	// a quorum.
 	RemoveNode(ctx context.Context, p fsm.Proposal, force bool) (fsm.Result, error)
+	// ArchiveLogs adds this node's newest lines to the log archive, if log.archive is on.
+	ArchiveLogs(ctx context.Context) error
 	// Admit handles a join request that the node via has forwarded to the leader.
 	Admit(ctx context.Context, r pki.JoinRequest, via peer.ID) (pki.JoinAnswer, *pki.JoinError)
 	// Forget removes a node from the Raft configuration because its data directory was rolled back. It forwards the request to the

@@ -44,6 +44,11 @@ func (c *Client) ReportFork(ctx context.Context, node peer.ID) error {
 	return c.Call(ctx, node, http.MethodPost, "/v1/internal/fork", nil, new(api.Nothing))
 }
 
+// ArchiveLogs has another node add its newest lines to the log archive.
+func (c *Client) ArchiveLogs(ctx context.Context, node peer.ID) error {
+	return c.Call(ctx, node, http.MethodPost, "/v1/internal/archive-logs", nil, new(api.Nothing))
+}
+
 // MoveCentral asks the leader to transfer leadership to the given voter, or to any voter if to is empty.
 func (c *Client) MoveCentral(ctx context.Context, leader, to peer.ID) error {
 	return c.Call(ctx, leader, http.MethodPost, "/v1/internal/move", MoveRequest{To: to, Token: credential(ctx)}, new(api.Nothing))

@@ -56,13 +56,15 @@ type Writer struct {
 	spool spool
 	read  positions // how far each log has been read; only Run uses it
 
+	flushes chan chan<- error // requests for a round, each with the channel for its result
+
 	draining sync.Mutex
 	drained  uint64 // lines of Ring that have been spooled
 }
 
 // NewWriter returns a Writer that continues where the previous one stopped.
 func NewWriter(cfg Config) *Writer {
-	w := &Writer{Config: cfg, spool: spool{dir: cfg.Dir}}
+	w := &Writer{Config: cfg, spool: spool{dir: cfg.Dir}, flushes: make(chan chan<- error)}
 	if b, err := os.ReadFile(filepath.Join(cfg.Dir, positionsFile)); err == nil && json.Unmarshal(b, &w.read) != nil {
 		w.Log.Warn().Msg("the log archive's positions are damaged, so some lines will be archived twice")
 	}
@@ -75,7 +77,7 @@ func publishInterval(nodes int) time.Duration {
 	return max(publishEvery, time.Duration(nodes)*publishEvery/30)
 }
 
-// Run publishes new lines at every publishInterval, and once more when ctx ends.
+// Run publishes new lines at every publishInterval, when Flush asks for it, and once more when ctx ends.
 func (w *Writer) Run(ctx context.Context) error {
 	for {
 		select {
@@ -83,10 +85,29 @@ func (w *Writer) Run(ctx context.Context) error {
 			if err := w.round(ctx, roundTimeout); ctx.Err() == nil {
 				w.report(err)
 			}
+		case result := <-w.flushes:
+			result <- w.round(ctx, roundTimeout)
 		case <-ctx.Done():
 			w.report(w.round(context.WithoutCancel(ctx), stopTimeout))
 			return nil
 		}
+	}
+}
+
+// Flush has Run publish the new lines now, and waits for that until ctx ends.
+func (w *Writer) Flush(ctx context.Context) error {
+	result := make(chan error, 1)
+	select {
+	case w.flushes <- result:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 

@@ -21,12 +21,16 @@ import (
 )
 
 // A script's output travels as one tar archive, fsm.OutputFile, so that it arrives whole. Its first entry, originFile, names the code
-// that has made it, and only a version with that code unpacks it. The other entries are the regular files below OutputDir.
+// that has made it, and only a version with that code unpacks it. The other entries are the regular files below OutputDir. Empty
+// directories are listed in the first entry's header, because older engines reject an archive that has entries for them.
 
 const (
 	originFile     = ".app-output.json" // also kept in the version, so that it is part of the version's ID
 	maxOutputFiles = 10_000
 	archiveBuffer  = 256 << 10
+
+	directoriesRecord = "USHER.directories" // the PAX record with the empty directories, separated by NUL
+	maxEmptyDirs      = 200                 // a header has room for this many of the longest paths
 )
 
 // origin says where an output comes from.
@@ -87,6 +91,24 @@ func listOutput(work *os.Root, limit size) (files []file, total int64, err error
 	return files, total, err
 }
 
+// emptyOutputDirs returns the first maxEmptyDirs empty directories below OutputDir.
+func emptyOutputDirs(folder fs.FS) (dirs []string) {
+	_ = fs.WalkDir(folder, OutputDir, func(name string, d fs.DirEntry, err error) error { // Listing the files reports any error.
+		switch {
+		case err != nil || !d.IsDir() || name == OutputDir:
+			return nil
+		case glob.Generated(name) || len(dirs) == maxEmptyDirs:
+			return fs.SkipDir
+		}
+
+		if entries, err := fs.ReadDir(folder, name); err == nil && len(entries) == 0 {
+			dirs = append(dirs, name)
+		}
+		return nil
+	})
+	return dirs
+}
+
 func checkOutputSize(files int, bytes int64, limit size) error {
 	switch {
 	case files > maxOutputFiles:
@@ -103,7 +125,11 @@ func pack(to io.Writer, work *os.Root, files []file, from origin) error {
 	archive := tar.NewWriter(buffered)
 
 	text := encode(from)
-	if err := archive.WriteHeader(&tar.Header{Name: originFile, Size: int64(len(text)), Mode: 0o600, ModTime: from.Began}); err != nil {
+	first := &tar.Header{Name: originFile, Size: int64(len(text)), Mode: 0o600, ModTime: from.Began}
+	if dirs := emptyOutputDirs(work.FS()); len(dirs) > 0 {
+		first.PAXRecords = map[string]string{directoriesRecord: strings.Join(dirs, "\x00")}
+	}
+	if err := archive.WriteHeader(first); err != nil {
 		return err
 	}
 	if _, err := archive.Write(text); err != nil {
@@ -193,18 +219,33 @@ func unpack(to, from, code string) error {
 	for files := 1; ; files++ {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
+			unpackDirs(to, first.PAXRecords[directoriesRecord])
 			return os.WriteFile(filepath.Join(to, originFile), encode(made), 0o600)
 		} else if err != nil {
 			return fmt.Errorf("%w: %w", errDamaged, err)
 		}
 
 		total += min(h.Size, maxAppBytes)
-		isInside := filepath.IsLocal(h.Name) && strings.HasPrefix(filepath.ToSlash(filepath.Clean(h.Name)), OutputDir+"/")
-		if !isInside || h.Typeflag != tar.TypeReg || checkOutputSize(files, total, maxOutput) != nil {
+		if !isBelowOutput(h.Name) || h.Typeflag != tar.TypeReg || checkOutputSize(files, total, maxOutput) != nil {
 			return fmt.Errorf("%w: it has the entry %.64q", errDamaged, h.Name)
 		}
 		if err := unpackFile(filepath.Join(to, h.Name), h, archive); err != nil {
 			return err
+		}
+	}
+}
+
+func isBelowOutput(name string) bool {
+	return filepath.IsLocal(name) && strings.HasPrefix(filepath.ToSlash(filepath.Clean(name)), OutputDir+"/")
+}
+
+// unpackDirs creates the directories of a directoriesRecord. It skips those that it cannot create, because the files are of use without
+// them, as they are to older engines.
+func unpackDirs(to, record string) {
+	dirs := strings.Split(record, "\x00")
+	for _, dir := range dirs[:min(len(dirs), maxEmptyDirs)] {
+		if isBelowOutput(dir) {
+			_ = os.MkdirAll(filepath.Join(to, dir), 0o700)
 		}
 	}
 }

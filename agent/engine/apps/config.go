@@ -255,6 +255,9 @@ func (c *Config) inspect(dir string) (s settings, err error) {
 	files, _ := fs.Glob(folder, "*") // the pattern is valid
 	r := readRecord(folder)
 	s.directories = r.Directories
+	if s.Refresh != nil {
+		s.directories = append(s.directories, emptyOutputDirs(folder)...)
+	}
 	found, err := c.identify(folder, files, s)
 	if _, known := c.Kinds[r.Kind]; errors.Is(err, errUnidentified) && known && r.matches(s) {
 		s.Kind, s.File = r.Kind, r.File

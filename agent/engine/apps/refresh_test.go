@@ -289,3 +289,23 @@ func TestMistakesInRefreshNameTheFileAndTheKey(t *testing.T) {
 		}
 	}
 }
+
+func TestAppGetsTheEmptyDirectoriesOfItsLatestOutput(t *testing.T) {
+	withScriptServer(t, func(w *scriptServer) {
+		w.deploy("a/"+settingsFile, hourly, "a/r.py", "code", "a/main", "one")
+		w.has(w.refresh(func(ctx context.Context, dir string, out io.Writer) error {
+			return errors.Join(writes("output/data", "1")(ctx, dir, out), os.MkdirAll(filepath.Join(dir, "output/late/2031"), 0o700))
+		}), "succeeded")
+
+		w.get("u", "/a/write?name=output/late/2031/a")
+		w.has(w.get("u", "/a/file?name=output/late/2031/a"), "written")
+
+		// Older engines reject any other kind of entry.
+		archive, err := os.ReadFile(filepath.Join(w.o.Dir, "a", fsm.OutputFile))
+		testkit.OK(w.T, err)
+		entries := tar.NewReader(bytes.NewReader(archive))
+		for h, err := entries.Next(); err == nil; h, err = entries.Next() {
+			w.equal("the type of "+h.Name, h.Typeflag, byte(tar.TypeReg))
+		}
+	})
+}

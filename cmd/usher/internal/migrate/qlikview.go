@@ -236,7 +236,7 @@ func printImportResult(o *output.Printer, a qlikViewResult) {
 		o.Line("nothing was changed: this was a dry run")
 	}
 	if len(a.Missing) > 0 {
-		o.Line("\nthese machines are not nodes yet; create a token with usher join-token create --quiet > join.token, join them, then " +
+		o.Line("\nthese machines are not nodes yet; join each with a token from usher join-token create, then " +
 			"run this import again:")
 		var rows [][]string
 		for _, m := range a.Missing {

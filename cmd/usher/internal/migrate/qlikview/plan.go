@@ -113,7 +113,7 @@ func nameFor(s string, valid func(string) bool) string {
 
 // joinCommand returns the command that joins a machine. If the file gives only its IP address, the machine chooses its own name.
 func joinCommand(machine string, now State) string {
-	run := "usher agent --join " + now.Contact + " --join-token-file join.token --engine URL"
+	run := "usher join --start " + now.Contact // --engine would override the engine in the node's file.
 	if _, err := netip.ParseAddr(machine); err != nil {
 		if name := nameFor(machine, now.ValidName); name != "" {
 			run += " --name " + name

@@ -59,3 +59,14 @@ func TestRoleFlagRefusesUnknownRolesAndNamesAnEntryThatWins(t *testing.T) {
 	expectParts(t, "removed", runCommand(t, f, server, "user", "set", "ada", "--role", ""),
 		[]string{`{"groups":["it"],"role":"none"}`, "has the entry group:it=admin"}, nil)
 }
+
+func TestUserSignOutNamesTheUsersAPITokens(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	server.fill()
+	server.on("GET /v1/tokens", api.List[api.Token]{Items: []api.Token{{ID: "t1", State: api.TokenValid, By: "user:corp/ada@corp.example"}}})
+	f.Vars["USHER_ADDRESS"] = server.URL
+
+	if _, _, warning := f.Do("user", "sign-out", "ada@corp.example", "--yes"); !strings.Contains(warning, "usher token revoke t1") {
+		t.Errorf("user sign-out warns %q, want the command that revokes the token that the user has created", warning)
+	}
+}

@@ -222,7 +222,7 @@ func userRemove(c *command.Call) error {
 	return c.Print(u, func(o *output.Printer) { o.Line("user %s is removed", u.Name) })
 }
 
-// warnOfTokens lists the tokens that a removed user may still hold.
+// warnOfTokens lists the tokens that a user who was removed or signed out may still hold.
 func warnOfTokens(c *command.Call, user string) {
 	tokens, err := command.ListAll(c, c.API.Tokens)
 	userTokens, userErr := command.ListAll(c, c.API.UserTokens)
@@ -258,14 +258,13 @@ func userSignOut(c *command.Call) error {
 		fmt.Fprintf(c.Stderr, "warning: no session has the user name %q; check its spelling and case with usher session list or "+
 			"usher audit access --kind signed-in\n", c.Arg(0))
 	}
+	warnOfTokens(c, c.Arg(0))
+
 	result := struct {
 		Sessions int `json:"sessions"`
 	}{len(open.Items)}
 	return c.Print(result, func(o *output.Printer) {
 		o.Line("user %s is signed out, and had %s", c.Arg(0), output.Plural(result.Sessions, "open session"))
-		for _, id := range tokensOf(c, c.Arg(0)) {
-			o.Line("this user still has a valid token for programs; to revoke it, run usher user-token revoke %s", id)
-		}
 	})
 }
 
@@ -346,16 +345,4 @@ func userTokenRevoke(c *command.Call) error {
 		return command.WithNextStep(err, api.CodeNotFound, "usher user-token list shows the IDs")
 	}
 	return c.Print(t, func(o *output.Printer) { o.Line("token %s of %s is revoked", t.ID, t.User) })
-}
-
-// tokensOf returns the IDs of a user's valid tokens. It returns none if the caller may not list them.
-func tokensOf(c *command.Call, user string) []string {
-	l, _ := command.ListAll(c, c.API.UserTokens)
-	var ids []string
-	for _, t := range l.Items {
-		if t.State == api.TokenValid && strings.EqualFold(t.User, user) {
-			ids = append(ids, t.ID)
-		}
-	}
-	return ids
 }

@@ -325,3 +325,37 @@ func TestProviderListNamesTheIssuersOfAcceptedTokens(t *testing.T) {
 		t.Errorf("%s\nwant the issuer named", got)
 	}
 }
+
+func TestGrantRefusesASecondPattern(t *testing.T) {
+	for _, line := range []string{
+		"grant add --path /hr/* --path /pay/* --to group:hr --yes",
+		"grant add --document hr --document pay --to group:hr --yes",
+		"grant set hr --path /hr/* --path /pay/*",
+	} {
+		f, server := newFixture(t), newFakeAPI(t)
+		got := runCommand(t, f, server, strings.Fields(line)...)
+		if !strings.Contains(got, "exit 2") || !strings.Contains(got, "use a separate grant") || strings.Contains(got, "--- requests") {
+			t.Errorf("%s\nwant a usage error with advice, and no request", got)
+		}
+	}
+}
+
+func TestRepeatedGrantAddStoresNoCopy(t *testing.T) {
+	stored := api.Grant{Name: "people", GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hr/*", Reach: "path", To: []string{"user:a", "user:b"}}}
+	for args, isNew := range map[string]bool{
+		"--to user:b --to user:a":                     false,
+		"--to user:a":                                 true,
+		"--to user:a --to user:b --reach application": true,
+		"--to user:a --to user:b hr":                  true,
+	} {
+		f, server := newFixture(t), newFakeAPI(t)
+		server.on("GET /v1/grants", api.List[api.Grant]{Items: []api.Grant{stored}})
+		server.on("GET /v1/grants/people", stored)
+		server.on("PUT /v1/grants/hr", api.Grant{})
+
+		got := runCommand(t, f, server, strings.Fields("grant add --yes --application wiki --path /hr/* "+args)...)
+		if strings.Contains(got, "PUT /v1/grants/") != isNew || strings.Contains(got, "grant people already gives") == isNew {
+			t.Errorf("%s\nwant a new grant: %t, and otherwise the name of the equal one", got, isNew)
+		}
+	}
+}

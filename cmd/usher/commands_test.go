@@ -219,7 +219,7 @@ func commandLines(imports string) []commandLine {
 		{"user-token-create", []string{"user-token", "create", "ada@corp.example", "--group", "finance", "--note", "nightly export", "--ttl", "30d"}},
 		{"user-token-list", []string{"user-token", "list"}},
 		{"user-token-revoke", []string{"user-token", "revoke", "k7qm2xwa"}},
-		{"grant-add", []string{"grant", "add", "--document", "Finance*", "--to", "group:finance", "--to", "user:ada"}},
+		{"grant-add", []string{"grant", "add", "--document", "Finance*", "--to", "group:finance", "--to", "user:ben"}},
 		{"grant-set", []string{"grant", "set", "finance", "--to", "signed-in"}},
 		{"grant-set-reach", []string{"grant", "set", "finance", "--path", "/finance/*", "--reach", "application"}},
 		{"grant-list", []string{"grant", "list"}},

@@ -78,6 +78,7 @@ func TestHelpAndUsageErrorsPrintTheExpectedText(t *testing.T) {
 	lines := []string{
 		"", "help", "--help", "help node drain", "node drain --help", "node --help", "setting set -h", "demo --help", "agent --help",
 		"leader", "info", "monitor", "force-leave", "-v",
+		"maint", "ui", "keygen", "agent -retry-join x", "agent -bootstrap-expect 3", "agent -ui",
 		"backup", "deploy", "logs", "certificate", "list", "token rm a", "task add x --program /bin/true --every 1h",
 		"stauts", "taks", "node lst", "node", "node frobnicate", "status extra", "node show", "task add", "setting set log.level", "join",
 		"status --adress x", "node drain n --dead-line 3s", "status --qqqqqqqqqq", "--name x init",
@@ -124,6 +125,7 @@ func TestParseLineAcceptsFlagsInAnyPosition(t *testing.T) {
 		"--output=json status":                    "usher --output=json status",
 		"node show bi-1 --output json":            "usher --output=json node show -- bi-1",
 		"node remove bi-1 --yes --force=false":    "usher node remove --yes --force=false -- bi-1",
+		"node log n --lines 010":                  "usher node log --lines=10 -- n",
 		"node remove -- --yes":                    "usher node remove -- --yes",
 		"setting import - --reset":                "usher setting import --reset -- -",
 		"user create ada":                         "usher user add -- ada",
@@ -200,5 +202,30 @@ func TestSecretFlagsTakeFilesInsteadOfValues(t *testing.T) {
 	walk("", p.Commands())
 	if seen < 5 {
 		t.Errorf("checked %d flags for secrets, want at least 5", seen)
+	}
+}
+
+func TestFlagWithSeveralValuesWarnsOfTheOneUsed(t *testing.T) {
+	for line, want := range map[string]string{
+		"version --timeout 1s --timeout 2s --timeout 3s": `warning: --timeout takes one value, but was given different ones; using the last, "3s"`,
+		"-o table version --json":                        `warning: --output takes one value, but was given different ones; using the last, "json"`,
+		"version --timeout 60s --timeout 1m":             "",
+		"grant add --to anyone --to signed-in":           "",
+		"grant add --yes --yes":                          "",
+		"grant add --yes --yes=false":                    `warning: --yes takes one value, but was given different ones; using the last, "false"`,
+	} {
+		f := newFixture(t)
+		f.Vars["USHER_ADDRESS"] = "http://" + refusingAddress(t)
+		_, _, stderr := f.Do(strings.Fields(line)...)
+
+		var got []string
+		for text := range strings.Lines(stderr) {
+			if strings.HasPrefix(text, "warning:") {
+				got = append(got, strings.TrimSpace(text))
+			}
+		}
+		if strings.Join(got, "\n") != want {
+			t.Errorf("usher %s warns %q, want %q", line, got, want)
+		}
 	}
 }

@@ -3,6 +3,7 @@ package access
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -56,8 +57,9 @@ func grantCommand(p *command.Program) *cli.Command {
 
 func grantFlags() []cli.Flag {
 	return []cli.Flag{
-		command.StringFlag("document", "PATTERN", "document names, with the wildcards * and ?"),
-		command.StringFlag("path", "PATTERN", "paths instead of documents, such as /reports/*"),
+		// A pattern that was dropped would leave its folder open to the users of wider grants.
+		command.OnlyOnce(command.StringFlag("document", "PATTERN", "document names, with the wildcards * and ?")),
+		command.OnlyOnce(command.StringFlag("path", "PATTERN", "paths instead of documents, such as /reports/*")),
 		command.StringFlag("reach", "REACH", "what a grant with --path opens: path for only these paths, as new grants do, or application "+
 			"for also the addresses that name no document and no granted path, such as shared scripts and images"),
 		command.RepeatedFlag("to", "WHO", "who gets access: user:NAME, group:NAME, signed-in, or anyone"),
@@ -117,8 +119,14 @@ func grantAdd(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
 	names := []string{c.Arg(0)}
 	if names[0] == "" {
+		// With a copy, removing one of the two would revoke nothing.
+		if g, exists := equalGrant(c, spec); exists {
+			c.Warn("grant %s already gives this access, so nothing was added", g.Name)
+			return grantAdded(c, g, known)
+		}
 		names = peer.NamesAfter(spec.Document+spec.Path, cmp.Or(spec.Application, fsm.DefaultApplication))
 	}
 	for _, name := range names {
@@ -133,6 +141,25 @@ func grantAdd(c *command.Call) error {
 		}
 	}
 	return command.Failed("change it with usher grant set, or choose another name", "there is already a grant %s", names[len(names)-1])
+}
+
+// equalGrant returns a stored grant that is the same as a new one would be. It finds none if the grants cannot be read.
+func equalGrant(c *command.Call, spec api.GrantSpec) (api.Grant, bool) {
+	if spec.Path != "" {
+		spec.Reach = cmp.Or(spec.Reach, fsm.ReachPath)
+	}
+	sorted := func(to []string) []string { return slices.Compact(slices.Sorted(slices.Values(to))) }
+
+	all, _ := command.ListAll(c, c.API.Grants)
+	for _, g := range all.Items {
+		samePlace := g.Application == spec.Application && g.Document == spec.Document && g.Path == spec.Path
+		if samePlace && g.Reach == spec.Reach && slices.Equal(sorted(g.To), sorted(spec.To)) {
+			full, err := command.InvokeWith(c, c.API.Grant, g.Name) // The list omits the warnings.
+			full.IfRemoved = nil
+			return full, err == nil
+		}
+	}
+	return api.Grant{}, false
 }
 
 // grantAdded prints a new grant, and who can now open what it was meant for. If it has missed that, it also prints the right command.

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +21,8 @@ type Line struct {
 	local  []string       // flags of the command
 	args   []string
 	help   bool
+
+	warnings []string // about values that a later one has replaced
 }
 
 // Argv returns the command line in the order that the flag library requires.
@@ -38,7 +41,7 @@ func (l Line) Argv() []string {
 // ParseLine parses a command line. A command's flags may appear anywhere after it, and global flags anywhere at all; "--" ends the
 // flags. Errors for unknown commands and flags suggest the closest match.
 func ParseLine(globals []cli.Flag, commands []*cli.Command, args []string) (Line, error) {
-	a := lineParser{globals: globals, commands: commands, rest: args}
+	a := lineParser{globals: globals, commands: commands, rest: args, values: map[cli.Flag]string{}}
 	for len(a.rest) > 0 {
 		word := a.rest[0]
 		a.rest = a.rest[1:]
@@ -57,6 +60,11 @@ func ParseLine(globals []cli.Flag, commands []*cli.Command, args []string) (Line
 	if len(a.path) == 0 {
 		a.help = true
 	}
+
+	for _, f := range a.replaced {
+		a.warnings = append(a.warnings,
+			fmt.Sprintf("--%s takes one value, but was given different ones; using the last, %q", f.Names()[0], a.values[f]))
+	}
 	return a.Line, nil
 }
 
@@ -65,6 +73,8 @@ type lineParser struct {
 	globals  []cli.Flag
 	commands []*cli.Command // the commands that may come next
 	rest     []string
+	values   map[cli.Flag]string // the latest value of each flag that takes only one
+	replaced []cli.Flag          // the flags that have had different values
 }
 
 // synonyms maps the words that other tools or other commands use to the commands that they stand for.
@@ -117,6 +127,7 @@ func (a *lineParser) parseFlag(word string) error {
 	if f == nil {
 		return a.unknownFlag(name, word)
 	}
+
 	full := "--" + f.Names()[0]
 	if _, isBool := f.(*cli.BoolFlag); !isBool && !given {
 		if len(a.rest) == 0 {
@@ -124,17 +135,44 @@ func (a *lineParser) parseFlag(word string) error {
 		}
 		value, a.rest, given = a.rest[0], a.rest[1:], true
 	}
+
+	checked := "true"
 	if given {
-		checked, err := checkValue(f, full, value)
-		if err != nil {
+		var err error
+		if checked, err = checkValue(f, full, value); err != nil {
 			return err
 		}
 		full += "=" + checked
 	}
+	if err := a.noteValue(f, checked); err != nil {
+		return err
+	}
+
 	if local {
 		a.local = append(a.local, full)
 	} else {
 		a.global = append(a.global, full)
+	}
+	return nil
+}
+
+// noteValue records a flag's value, because the flag library keeps only the last one without a word.
+func (a *lineParser) noteValue(f cli.Flag, value string) error {
+	if list, ok := f.(cli.DocGenerationSliceFlag); ok && list.IsSliceFlag() {
+		return nil
+	}
+
+	earlier, isRepeated := a.values[f]
+	a.values[f] = value
+	if !isRepeated || earlier == value {
+		return nil
+	}
+
+	if text, ok := f.(*cli.StringFlag); ok && text.Category == onlyOnce {
+		return Usage("use a separate "+a.path[0].Name+" for each value", "--%s takes one value, but was given %q and %q", text.Name, earlier, value)
+	}
+	if !slices.Contains(a.replaced, f) {
+		a.replaced = append(a.replaced, f)
 	}
 	return nil
 }
@@ -148,8 +186,15 @@ func checkValue(f cli.Flag, name, value string) (string, error) {
 		_, err = strconv.ParseBool(value)
 		next = "write " + name + " or " + name + "=false"
 	case *cli.IntFlag, *cli.IntSliceFlag:
-		_, err = strconv.Atoi(value)
+		var n int
+		if n, err = strconv.Atoi(value); err == nil {
+			value = strconv.Itoa(n) // the flag library reads 010 as octal
+		}
 		next = "use a whole number"
+	case *cli.Uint64Flag:
+		if n, failed := strconv.ParseUint(value, 10, 64); failed == nil {
+			value = strconv.FormatUint(n, 10)
+		}
 	case *cli.DurationFlag:
 		var d time.Duration
 		if d, err = peer.ParseDuration(value); err == nil {
@@ -180,13 +225,22 @@ func findFlag(flags []cli.Flag, name string) cli.Flag {
 	return nil
 }
 
+// foreignFlags says what to do instead of using the flags of Consul and Serf.
+var foreignFlags = map[string]string{
+	"bootstrap-expect": "create the cluster with usher init on one machine; usher chooses the voters itself",
+	"retry-join":       "use usher join ADDRESS or usher agent --join ADDRESS, which both retry",
+	"ui":               "every agent serves the console; usher console prints its link",
+}
+
 func (a *lineParser) unknownFlag(name, word string) error {
 	var names []string
 	for _, f := range slices.Concat(a.flags(), a.globals) {
 		names = append(names, f.Names()[0])
 	}
 	next := FullName(a.path) + " --help lists the flags"
-	if best := config.Closest(name, names); best != "" {
+	if advice := foreignFlags[name]; advice != "" {
+		next = advice
+	} else if best := config.Closest(name, names); best != "" {
 		next = "did you mean --" + best + "?"
 	} else if a.takesValue() {
 		next = "put -- before a value that begins with -, as in " + FullName(a.path) + " KEY -- " + word
@@ -224,8 +278,11 @@ var equivalents = map[string]string{
 	"backup":      "usher snapshot save",
 	"force-leave": "usher node remove",
 	"info":        "usher status",
+	"keygen":      "usher join-token create",
 	"leader":      "usher central show",
+	"maint":       "usher node drain",
 	"monitor":     "usher node log --all --follow",
+	"ui":          "usher console",
 }
 
 // meantCommands returns the full names of the commands that word names, if the user has left out their group or used another

@@ -18,6 +18,15 @@ func StringFlag(name, value, usage string) *cli.StringFlag {
 	return &cli.StringFlag{Name: name, Usage: "`" + value + "` " + usage}
 }
 
+// onlyOnce marks a flag for ParseLine. It is stored as the flag's category, which the help does not use.
+const onlyOnce = "only once"
+
+// OnlyOnce makes a second value of f a usage error instead of a warning, and returns f. It is for flags whose dropped value does harm.
+func OnlyOnce(f *cli.StringFlag) *cli.StringFlag {
+	f.Category = onlyOnce
+	return f
+}
+
 // WithDefault sets the default value of f, and returns f.
 func WithDefault(f *cli.StringFlag, value string) *cli.StringFlag {
 	f.Value = value

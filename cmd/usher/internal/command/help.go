@@ -256,7 +256,8 @@ func (p *Program) manual() string {
 	m.line("`ls` is short for `list`, and `rm` for `remove`. `add` and `create` are interchangeable, as are `remove` and `delete`,\n" +
 		"and `log` and `logs`. A duration is written like `90s`, `1h30m` or `7d`.\n")
 	m.overview(p.Commands())
-	m.line("## Global flags\n\nThese flags may appear anywhere on the command line.\n")
+	m.line("## Global flags\n\nThese flags may appear anywhere on the command line. If any flag that takes one value is given " +
+		"different ones, usher warns and uses the last.\n")
 	m.flags(p.Globals())
 	m.line("## Exit codes\n\n| code | meaning |\n|---|---|")
 	for _, c := range ExitCodes() {

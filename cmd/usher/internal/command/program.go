@@ -5,6 +5,7 @@ package command
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -155,6 +156,11 @@ func (p *Program) Run(args []string) int {
 	if err != nil {
 		return p.report(err)
 	}
+
+	for _, text := range l.warnings {
+		fmt.Fprintln(p.Stderr, "warning: "+text)
+	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	return p.Finish(p.app().RunContext(ctx, l.Argv()))

@@ -16,7 +16,8 @@ func TestUserGetsTheHighestMatchingRole(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	ada := &pass.Pass{ID: 7, Provider: "corp", Name: "ada@corp.example"}
-	ada.NameGroups([]string{grant.Group("Finance"), "bi-admins", grant.Group("/it/ops"), "a=b:c"}) // Normalize the groups like a door.
+	ada.NameGroups([]string{grant.Group("Finance"), "bi-admins", grant.Group("/it/ops"), "a=b:c", // Normalize the groups like a door.
+		grant.Group("cn=BI Admins,ou=lab"), "a%2cb"})
 	for _, c := range []struct {
 		name, setting string
 		role          fsm.Role
@@ -37,6 +38,9 @@ func TestUserGetsTheHighestMatchingRole(t *testing.T) {
 		{"of another provider", "other/group:finance=operator,other/user:ada@corp.example=admin", "", ""},
 		{"a group that begins with a slash", "group:/it/ops=runner", fsm.RoleRunner, "group:/it/ops=runner"},
 		{"the same with its provider", "corp/group:/it/ops=runner", fsm.RoleRunner, "corp/group:/it/ops=runner"},
+		{"a distinguished name", "group:CN=BI Admins%2C ou=lab=viewer", fsm.RoleViewer, "group:CN=BI Admins%2C ou=lab=viewer"},
+		{"the same short name in another unit", "group:cn=BI Admins%2Cou=groups=admin", "", ""},
+		{"an escape in another name", "group:a%2Cb=viewer", fsm.RoleViewer, "group:a%2Cb=viewer"},
 		{"a group with signs of ours", "group:a=b:c=license", fsm.RoleLicense, "group:a=b:c=license"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -59,6 +63,7 @@ func TestInvalidRoleSettingIsExplained(t *testing.T) {
 		"everybody=admin":        "use group:NAME=ROLE",
 		"/group:finance=admin":   "use group:NAME=ROLE",
 		"group:finance":          "use group:NAME=ROLE",
+		"group:cn=a,ou=b=admin":  "write each comma as %2C",
 		"group:finance=root":     "use one of viewer, runner",
 		"group:finance=":         "use one of viewer, runner",
 		"group:a=admin,user:eve": "use group:NAME=ROLE",

@@ -57,12 +57,17 @@ func parseOperator(text string) (Operator, error) {
 	knownKind := o.IsGroup || o.IsLocal || of == "user"
 	switch {
 	case !knownKind, name == "", named && provider == "":
-		return o, fmt.Errorf("%s: %.128q is not a valid entry: use group:NAME=ROLE or user:NAME=ROLE, such as group:bi-admins=admin",
-			SettingRoles, text)
+		return o, fmt.Errorf("%s: %.128q is not a valid entry: use group:NAME=ROLE or user:NAME=ROLE, such as group:bi-admins=admin; "+
+			"in a group's distinguished name, write each comma as %%2C", SettingRoles, text)
 	case !o.Role.Valid():
 		return o, fmt.Errorf("%s: %.128q: there is no role %.32q: use one of %s", SettingRoles, text, o.Role, RoleNames())
 	}
+
 	if o.IsGroup {
+		// A comma would end the entry. Only distinguished names are decoded, so that any other name keeps its meaning.
+		if strings.Contains(name, "=") {
+			name = strings.NewReplacer("%2C", ",", "%2c", ",").Replace(name)
+		}
 		o.Name = Group(name)
 	}
 	return o, nil

@@ -100,14 +100,22 @@ func UselessGrants(v fsm.View, application string) (reasons []string) {
 	return reasons
 }
 
-// unmatchedPattern points out an app that does not exist, and a folder whose pages the grant misses.
+// unmatchedPattern points out the syntax of other tools, an app that does not exist, and a folder whose pages the grant misses.
 func (s *site) unmatchedPattern(g *fsm.Grant) []string {
+	for _, syntax := range []string{",/", "/.*", "|", "{"} {
+		if written := g.Document + g.Path; strings.Contains(written, syntax) {
+			return []string{fmt.Sprintf("%s is not a list or a regular expression: only * and ? are wildcards, so it may protect nothing; "+
+				"add one grant for each folder or document", written)}
+		}
+	}
+
 	isPattern, isFile := strings.ContainsAny(g.Path, "*?"), path.Ext(g.Path) != ""
 	isPublic := slices.Contains(g.To, fsm.ToAnyone) // A webhook or a probe usually is a single address.
 	if g.Path != "" && !isPattern && !isFile && !isPublic {
 		return []string{fmt.Sprintf("%s matches only this one address, and not the pages below it; for a folder, use the path %s/*",
 			g.Path, strings.TrimSuffix(g.Path, "/"))}
 	}
+
 	if g.Document == "" || g.Document == "*" || s.v.ApplicationKind() != fsm.ServesApps {
 		return nil
 	}

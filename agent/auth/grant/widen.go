@@ -353,7 +353,7 @@ func (p policy) unfencedPaths(next policy) []api.Widening {
 		others := func(other *fsm.Grant) bool { return other.Reach != fsm.ReachPath && gains(g.To, other.To) }
 		if slices.ContainsFunc(p.movedTo(next, g.Path), unfenced) && slices.ContainsFunc(next.grants, others) {
 			out = append(out, api.Widening{
-				Text: fmt.Sprintf("grant %s no longer reserves %s, so users with other grants can open it", g.Name, g.Path),
+				Text: fmt.Sprintf("grant %s may no longer reserve %s, so users with other grants may be able to open it", g.Name, g.Path),
 			})
 		}
 	}

@@ -180,5 +180,45 @@ func TestPathGrantInsideAClosedAppSaysWhatElseItNeeds(t *testing.T) {
 		expectText(t, "opening the document", grant.Summary(g.Changes), "admitted to /report/api/* in report: anonymous", "!to report:")
 		c.users[""].expect("after following the advice", "https://wiki.example/report/api/a", "200")
 		c.users["cy"].expect("after following the advice", "https://wiki.example/report/", "403")
+
+		for app, want := range map[string]bool{"report": true, "other": false} {
+			audience, err := c.Node(1).API().Audience(t.Context(), "wiki", app, "")
+			if err != nil || audience.Varies != want {
+				t.Errorf("the audience of %s is %+v, %v; want that it varies: %t", app, audience, err, want)
+			}
+		}
+	})
+}
+
+func TestAmbiguousAddressPassesOnlyWhereItsSpellingCannotMatter(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newWikiWithPartners(t)
+		client, ctx := c.Node(1).API(), t.Context()
+		expect := func(when, want string) {
+			t.Helper()
+			c.Settle()
+			c.users["ada"].expect(when, "https://wiki.example/a//b;c", want)
+
+			audience, err := client.Audience(ctx, "wiki", "", "/a//b;c")
+			if err != nil || (len(audience.To) > 0) != (want == "200") {
+				t.Errorf("%s: the audience is %+v, %v; want it to agree with the door's %s", when, audience, err, want)
+			}
+		}
+
+		c.setLayout(layout{}, "signed-in")
+		c.grantWiki("staff", api.GrantSpec{Document: "*", To: []string{"group:staff"}})
+		expect("with a grant for the whole application", "200")
+		c.users["ben"].expect("for another group", "https://wiki.example/a//b;c", "403")
+
+		c.succeeds(client.PutRule(ctx, "r", api.RuleSpec{Resource: "*", Condition: "request.path != '/a/b'"}))
+		expect("with a rule about requests", "400")
+		testkit.OK(t, client.RemoveRule(ctx, "r", api.Widen(api.WidenAllow)))
+
+		for _, test := range [][2]string{{"other.example/hr/", "200"}, {"wiki.example/hr/", "400"}} {
+			spec := api.ApplicationSpec{Hosts: []string{test[0]}, Engines: []string{"hr"}}
+			c.succeeds(client.PutApplication(ctx, "hr", spec, api.Widen(api.WidenAllow)))
+			expect("with an application at "+test[0], test[1])
+		}
 	})
 }

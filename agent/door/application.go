@@ -194,16 +194,7 @@ func (r *request) chooseApplication() {
 	if r.set.applications == nil && r.set.console == nil {
 		return
 	}
-	host := r.client.host
-	if r.client.trusted { // A trusted proxy may name the user's host in X-Forwarded-Host. Use the last value, as applyProxyFields does.
-		var told []byte
-		for i := r.Find("x-forwarded-host", 0); i >= 0; i = r.Find("x-forwarded-host", i+1) {
-			told = lastElement(r.Value(i))
-		}
-		if len(told) > 0 {
-			host = told
-		}
-	}
+	host := r.usersHost()
 	if c := r.set.console; c != nil && c.matches(host) {
 		r.set = c.set
 		return
@@ -230,6 +221,27 @@ func (r *request) chooseApplication() {
 			return
 		}
 	}
+}
+
+// usersHost returns the host that the user has requested.
+func (r *request) usersHost() []byte {
+	host := r.client.host
+	if r.client.trusted { // A trusted proxy may name the user's host in X-Forwarded-Host. Use the last value, as applyProxyFields does.
+		var told []byte
+		for i := r.Find("x-forwarded-host", 0); i >= 0; i = r.Find("x-forwarded-host", i+1) {
+			told = lastElement(r.Value(i))
+		}
+		if len(told) > 0 {
+			host = told
+		}
+	}
+	return host
+}
+
+// hostHasPaths reports whether any application has a path at the requested host.
+func (r *request) hostHasPaths() bool {
+	all := r.set.applications
+	return all != nil && slices.ContainsFunc(all.paths, func(p pathOfHost) bool { return p.matchesHost(r.usersHost()) })
 }
 
 func (p *pathOfHost) matchesHost(host []byte) bool {

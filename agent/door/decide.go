@@ -15,6 +15,8 @@ type Decision struct {
 	grant.Answer
 	Access  grant.Request // what the request has asked for; empty without grants
 	Refused *page.Problem // nil if the user is admitted
+
+	Ambiguous bool // the address is accepted only because its spelling cannot matter
 }
 
 // Decide authorizes a hypothetical request in the same way as a real one. target is the encoded path and query as engines see them.
@@ -22,17 +24,18 @@ type Decision struct {
 func (s *Settings) Decide(target, document, user string, in func(group string) bool) Decision {
 	r := s.requestFor(target)
 	r.user = []byte(user)
+	addDocument := func() bool { return r.addDocument([]byte(document)) }
 	switch {
 	case user == "" && s.needsSignIn():
 		return Decision{Refused: page.SignInRequired}
 	case s.Grants == nil:
 		return Decision{}
-	case len(s.Session.Documents) > 0 && !r.addDocument([]byte(document)): // Without patterns, no request names a document.
+	case len(s.Session.Documents) > 0 && !addDocument() && !r.readLoosely(nil, addDocument): // Without patterns, no request names a document.
 		return Decision{Refused: page.AmbiguousURL}
 	}
 	r.grants = s.Grants.Holder(user, in)
-	answer := r.authorize()
-	return Decision{Answer: answer, Access: r.access, Refused: r.refused}
+	answer := r.authorize(nil)
+	return Decision{Answer: answer, Access: r.access, Refused: r.refused, Ambiguous: r.ambiguous}
 }
 
 // Reading is how a door interprets an address.

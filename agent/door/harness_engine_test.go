@@ -195,6 +195,8 @@ func (r clusterRules) Narrow(q balancer.FilterRequest, cs []placement.Candidate)
 
 func (r clusterRules) Names(string) []string { return nil }
 
+func (clusterRules) GuardAccess(string) bool { return false }
+
 func (r clusterRules) Refused(by string, _ balancer.FilterRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -172,7 +172,7 @@ func (x *exchange) applyAuthResult(a *forwardauth.Answer) {
 	r.readDocument()
 	if r.set.Grants != nil {
 		r.access.Documents = r.access.Documents[:0]
-		r.authorize()
+		r.authorize(x.d.cfg.Rules)
 	}
 	if x.document = string(r.document); r.set.Guard != nil {
 		x.d.guard(r)

@@ -324,6 +324,7 @@ type grantCheck struct {
 	application string
 	holder      *grant.Holder // nil until the application has grants
 	access      grant.Request
+	ambiguous   bool           // see request.ambiguous
 	outs        *pass.SignOuts // as of the last check; they include the groups of local users
 
 	// For the application's first grant:
@@ -344,7 +345,7 @@ func (r *request) admit(of *session.Party) *admission {
 	}
 	a.granted = &grantCheck{
 		application: r.set.Application.Name, holder: r.grants, access: grant.Request{Path: bytes.Clone(r.access.Path)},
-		in: in, patterns: r.set.Session.Documents, names: r.set.Session.Names,
+		in: in, patterns: r.set.Session.Documents, names: r.set.Session.Names, ambiguous: r.ambiguous,
 	}
 	for _, name := range r.access.Documents {
 		a.granted.access.Documents = append(a.granted.access.Documents, bytes.Clone(name))
@@ -359,8 +360,7 @@ func (r *request) readUncheckedAccess() bool {
 			return false
 		}
 	}
-	r.access.Documents = r.access.Documents[:0]
-	return r.readAccess()
+	return r.readAccessAgain()
 }
 
 // stillAllowed reports whether the current settings still allow the stream.
@@ -375,6 +375,8 @@ func (a *admission) stillAllowed(set *Settings, outs *pass.SignOuts) bool {
 	case now.Grants == nil:
 		return !a.unsigned || !now.needsSignIn()
 	case g == nil, g.holder == nil && !a.meansTheSameIn(now): // The stream cannot be checked. An authorized client reconnects.
+		return false
+	case g.ambiguous && !now.Grants.IsUniform(): // A grant for a part may cover what the engine has understood.
 		return false
 	case g.holder == nil && a.User == "":
 		g.holder = now.Grants.Nobody()

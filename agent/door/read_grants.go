@@ -5,12 +5,14 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
@@ -20,9 +22,10 @@ import (
 
 const codeNotGranted = "not_granted"
 
-// authorize checks the request against the application's grants and records any denial in r. It returns the grants' answer.
-func (r *request) authorize() grant.Answer {
-	if !r.readAccess() {
+// authorize checks the request against the application's grants and records any denial in r. It returns the grants' answer. rules
+// may be nil.
+func (r *request) authorize(rules balancer.Rules) grant.Answer {
+	if !r.readAccess() && !r.readLoosely(rules, r.readAccessAgain) {
 		r.refused = page.AmbiguousURL
 		return grant.Answer{}
 	}
@@ -148,7 +151,7 @@ func (r *request) readAccess() bool {
 			r.scratch = appendUnescaped(r.scratch, path, false)
 			path = r.scratchSince(begin)
 		}
-		if hasEncodedSlash(r.Path) || !r.isUnambiguous(path) {
+		if hasEncodedSlash(r.Path) && !r.loose || !r.isUnambiguous(path) {
 			return false
 		}
 	}
@@ -179,6 +182,47 @@ func (r *request) readAccess() bool {
 	}
 	r.access.Path = r.grantKey(slashed, plain)
 	return true
+}
+
+// readAccessAgain is readAccess for a request that has already been read.
+func (r *request) readAccessAgain() bool {
+	r.access.Documents = r.access.Documents[:0]
+	return r.readAccess()
+}
+
+// readLoosely repeats a read that has found the request ambiguous, and now accepts spellings such as //, ; and %2F. It returns false if
+// the spelling could change a decision: that of a grant or a rule, or the choice of the application or the document by the host.
+func (r *request) readLoosely(rules balancer.Rules, read func() bool) bool {
+	if !r.set.Grants.IsUniform() || r.hostPath != "" || r.hostHasPaths() {
+		return false
+	}
+	if rules != nil && rules.GuardAccess(r.set.Application.Name) {
+		return false
+	}
+
+	r.loose = true
+	r.ambiguous = read()
+	r.loose = false
+	return r.ambiguous
+}
+
+// mayLeaveFolder reports whether any engine might find a dot segment in a decoded path or name, as in ..; or %2e%2e. Control characters
+// and invalid UTF-8 can hide one.
+func mayLeaveFolder(b []byte) bool {
+	for range 2 { // Some engines decode again.
+		b = unescapeLeniently(b)
+	}
+	if hasEncoded(b) || !utf8.Valid(b) || bytes.ContainsFunc(b, unicode.IsControl) {
+		return true
+	}
+
+	for segment := range bytes.FieldsFuncSeq(b, func(c rune) bool { return c == '/' || c == '\\' }) {
+		name, _, _ := bytes.Cut(segment, []byte(";"))
+		if bytes.IndexByte(name, '.') >= 0 && len(bytes.Trim(name, ". ")) == 0 { // Windows drops trailing dots and spaces.
+			return true
+		}
+	}
+	return false
 }
 
 // addDocument adds a decoded document name, unless it is empty, to the requested documents. It returns false if the name is ambiguous.
@@ -262,6 +306,10 @@ func hasEncodedSlash(raw []byte) bool {
 // slashes, semicolon parameters, control characters, or escapes that could be decoded again. If names are case-insensitive, the
 // engines run on Windows, which also drops trailing dots and spaces from names.
 func (r *request) isUnambiguous(b []byte) bool {
+	if r.loose {
+		return !mayLeaveFolder(b)
+	}
+
 	begin := 0 // start of the current segment
 	for i := 0; i <= len(b); i++ {
 		if i == len(b) || b[i] == '/' || b[i] == '\\' {
@@ -335,7 +383,7 @@ func (r *request) addQueryDocuments(name string) bool {
 			if bytes.IndexByte(key, '%') >= 0 || bytes.IndexByte(key, '+') >= 0 {
 				key = []byte(plainName(string(key)))
 			}
-			if hasEncoded(key) {
+			if hasEncoded(key) && !r.loose {
 				return false
 			}
 			if !isParameter(key, name) {
@@ -343,7 +391,7 @@ func (r *request) addQueryDocuments(name string) bool {
 			}
 			// Refuse the URL as ambiguous, because engines disagree on whether a semicolon ends the value and on what a malformed escape
 			// means.
-			if !whole || !wellEscaped(value) {
+			if !whole && !r.loose || !wellEscaped(value) {
 				return false
 			}
 			begin := len(r.scratch)

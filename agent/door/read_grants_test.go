@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -393,5 +394,60 @@ func TestPlainPathHasNoEscapesOrDotSegments(t *testing.T) {
 		if got := isPlain([]byte(path)); got != want {
 			t.Errorf("isPlain(%s) = %v, want %v", path, got, want)
 		}
+	}
+}
+
+func TestGrantForTheWholeApplicationRefusesOnlyDotSegments(t *testing.T) {
+	localAndRemote(t, func(t *testing.T, s *testCluster, _ *browser, at, _ *node) {
+		s.change(func(c *Settings) {
+			fenced(c)
+			c.Grants = grants("all * anyone")
+		})
+		for want, targets := range map[int][]string{
+			http.StatusOK: {
+				"/login;jsessionid=1", "/api/team%2Frepo", "/static//app.js", "/doc/Q1;%20final.pdf", "/a%2520b", "/100%25;", "/.a;/b..",
+				"/?document=a;b", "/?document=a//b",
+			},
+			http.StatusBadRequest: {
+				"/a/../b", "/a/./b", "/a/..;/b", "/a/..;x=1/b", "/a/..%3b/b", "/a%2f..%2fb", "/a/%2e%2e/b", "/a/%252e%252e/b", `/a\..\b`,
+				"/a/%25252525252e./b", "/a/%25u002e./b", "/a;/..%20/b", "/a/..%00/b", "/a/%C0%AE%C0%AE/b", "/?document=../a",
+			},
+		} {
+			for _, target := range targets {
+				a, err := s.raw(at, "GET "+target+" HTTP/1.1\r\nHost: app.example.test\r\n\r\n")
+				if err != nil || a.status != want {
+					t.Errorf("GET %s = %d %s, %v; want %d", target, a.status, a.code, err, want)
+				}
+			}
+		}
+	})
+}
+
+func TestDocumentsOwnHostRefusesAmbiguousAddresses(t *testing.T) {
+	set := DefaultSettings()
+	set.Grants = grants("all * anyone")
+	r := set.requestFor("/sales//a")
+	r.hostPath = "/sales"
+
+	if r.authorize(nil); r.refused == nil {
+		t.Error("authorize admits //a at a document's own host, want a refusal")
+	}
+}
+
+func TestStreamAtAnAmbiguousAddressEndsWithAGrantForAPart(t *testing.T) {
+	set := DefaultSettings()
+	set.Grants = grants("all * anyone")
+	r := set.requestFor("//reports/live")
+	r.conn = new(clientConn)
+	r.authorize(nil)
+	stream := r.admit(new(session.Party))
+
+	set.Grants = grants("all * anyone", "staff * group:staff")
+	if !stream.stillAllowed(set, nil) {
+		t.Error("another grant for the whole application ends the stream, want it to continue")
+	}
+	set.Grants = grants("all * anyone", "reports /reports/* group:board")
+	if stream.stillAllowed(set, nil) {
+		t.Error("the stream continues after /reports/* was reserved, want it to end")
 	}
 }

@@ -71,6 +71,10 @@ type request struct {
 
 	grants *grant.Holder // the user's grants; nil if there are none or they were not looked up
 	access grant.Request // the requested path and documents, for the grant check
+
+	loose     bool // set only during readLoosely
+	ambiguous bool // access is one of several readings; see readLoosely
+
 	denied *page.Problem // the denial to send if the request continues without a recheck
 
 	claim agentClaim // set for requests from other agents
@@ -155,7 +159,7 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 			r.readDocument()
 		}
 		if r.set.Grants != nil {
-			r.authorize()
+			r.authorize(d.cfg.Rules)
 		}
 	}
 	if r.set.Guard != nil {

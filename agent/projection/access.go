@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement/document"
@@ -78,7 +79,27 @@ func (a *Access) Decide(target, document, user string, groups []string) door.Dec
 	if len(groups) > 0 {
 		in = grant.MemberOf(groups)
 	}
-	return a.set.Decide(cmp.Or(target, prefixes[0]), document, user, in)
+	d := a.set.Decide(cmp.Or(target, prefixes[0]), document, user, in)
+
+	// These settings lack the rules and the other applications, for whose sake a door refuses ambiguous addresses.
+	if d.Ambiguous && (grant.HasRules(a.v, a.app) || a.mayShareHost()) {
+		return door.Decision{Refused: page.AmbiguousURL}
+	}
+	return d
+}
+
+// mayShareHost reports whether an application has a path at a host that may be one of this application's.
+func (a *Access) mayShareHost() bool {
+	for _, other := range a.v.Applications() {
+		for _, address := range other.Hosts {
+			host, _, hasPath := strings.Cut(address, "/")
+			overlaps := func(own string) bool { return glob.Matches(own, host) || glob.Matches(host, own) }
+			if hasPath && (a.app == nil || other.Name == a.app.Name || slices.ContainsFunc(a.app.Hosts, overlaps)) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // Audience returns who can open a document or a path, or the application if both are empty. They are written as in a grant.
@@ -87,11 +108,8 @@ func (a *Access) Audience(document, path string) *api.Audience {
 	if a.Unused {
 		return out
 	}
-	if names := GrantNames(a.v); a.set.Grants != nil && document+path == "" {
-		out.Varies = a.set.Grants.Varies("*", "")
-	} else if a.set.Grants != nil {
-		out.Varies = a.set.Grants.Varies(grant.Key(names, document), grant.Key(names, path))
-	}
+	out.Varies = a.set.Grants != nil && a.varies(document, path)
+
 	const stranger = "\x00" // No grant can name this user.
 	target := (&url.URL{Path: path}).EscapedPath()
 	// A wildcard in the place of a document would be judged as a document with that name, so judge the page above it instead.
@@ -110,6 +128,19 @@ func (a *Access) Audience(document, path string) *api.Audience {
 		out.To, out.Also = lists[0], lists[1:]
 	}
 	return out
+}
+
+// varies reports whether the grants admit different users to different parts of a document, a path or the application.
+func (a *Access) varies(document, path string) bool {
+	switch {
+	case document+path == "":
+		document = "*"
+	case path == "" && a.v.ApplicationKind() == fsm.ServesApps: // Grants for paths can open or reserve a part of an app.
+		path = append(a.v.Prefixes(a.app), "")[0] + "/" + strings.Trim(document, "/") + "/*"
+	}
+
+	names := GrantNames(a.v)
+	return a.set.Grants.Varies(grant.Key(names, document), grant.Key(names, path))
 }
 
 // Unreached returns the names of the applications in which the cluster's value of a setting does not apply.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/node"
@@ -51,6 +52,12 @@ func (p *Projection) Narrow(r balancer.FilterRequest, cs []placement.Candidate) 
 // Names implements balancer.Rules.
 func (p *Projection) Names(document string) []string {
 	return p.rules.Load().open.For(document).Names()
+}
+
+// GuardAccess implements balancer.Rules.
+func (p *Projection) GuardAccess(application string) bool {
+	v := p.View()
+	return grant.HasRules(v, v.Application(application))
 }
 
 // Refused implements balancer.Rules. It adds a temporary notice to the node's status.

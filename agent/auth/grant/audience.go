@@ -56,6 +56,11 @@ func includes(list, other []string) bool {
 	return has(fsm.ToAnyone) || !slices.ContainsFunc(other, lacks)
 }
 
+// IsUniform reports whether every grant is for the whole application, so that no decision depends on the address.
+func (s *Set) IsUniform() bool {
+	return !slices.ContainsFunc(s.all, func(g grant) bool { return g.document != "*" })
+}
+
 // Varies reports whether a grant decides for only a part of what a pattern of documents or of paths matches. The other pattern is empty,
 // and both are normalized with Key.
 func (s *Set) Varies(document, path string) bool {

@@ -44,6 +44,8 @@ type Rules interface {
 	Narrow(r FilterRequest, cs []placement.Candidate) (allowed []placement.Candidate, by string)
 	// Names returns the names of the rules that apply to a document.
 	Names(document string) []string
+	// GuardAccess reports whether a rule may refuse some users or requests of an application. "" is the default one.
+	GuardAccess(application string) bool
 	// Refused is called when a rule has excluded all engines for a session.
 	Refused(by string, r FilterRequest)
 }

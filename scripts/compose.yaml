@@ -36,6 +36,7 @@ x-node: &node
   restart: unless-stopped
   stop_grace_period: 60s # longer than stop.timeout
   tmpfs: [/tmp]
+  logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}} # by default, Docker keeps all logs
 
 services:
   usher-0:

@@ -99,11 +99,20 @@ install_nodes() {
   done
 }
 
+# join_too_late N tries a token that is no longer valid. The error must say how to get another.
+join_too_late() {
+  provision 1 token >"$dir/old-token"
+  usher 1 join-token revoke "$(cut -d _ -f 2 "$dir/old-token")" >/dev/null
+  ! provision "$1" join "$net.1" --token-file "$dir/old-token" 2>"$dir/refused" || fail "n$1 has joined with a revoked token"
+  grep -q '^next: .*provision.sh token' "$dir/refused" || fail "the error does not name provision.sh token: $(<"$dir/refused")"
+}
+
 provision_nodes() {
   local n
   (cd "$dir" && provision 1 first --token-out "$dir/token" --cluster-name namespaces --secrets-out init.json)
   [ -f "$dir/init.json" ] || fail "the secrets of the cluster are not in the file that was named"
   [ "$(usher 1 --output json join-token list | grep -c '"state": "valid"')" = 1 ] || fail "a second join token is valid"
+  [ -e "$(root 2)/var/lib/usher/node.crt" ] || join_too_late 2
   for n in 2 3; do
     provision "$n" join "$net.1" --token-file "$dir/token" --nodes "$n"
   done

@@ -160,7 +160,7 @@ join() {
   # With a token, usher also checks that an existing node is in the right cluster.
   if [ "$token_file" = - ] || [ -r "$token_file" ]; then
     answer=$(form join --join-token-file "$token_file" "${arguments[@]}") ||
-      die "the join has failed; see the error above" "if the token has expired or is used up, create another with provision.sh token on a node"
+      die "the join has failed; see the error above" "if the token has expired or is used up, run provision.sh token on a node"
     grep -e ' is a node of ' -e '^warning: ' <<<"$answer" >&2 || true # the rest is about the start
   else
     say "$data already holds a node; keeping it"

@@ -21,6 +21,7 @@ pages         all  open pages in Chromium survive lost connections, lost agents 
 balancer      all  what users lose when nodes and servers fail, behind two nodes and behind two HAProxys
 printed       all  the commands of the README and of the guides, as printed, on three machines and a laptop
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
+ansible       all  the example playbook over SSH: a new cluster, a second run, and new and reinstalled machines
 containers    all  the image forms a cluster; backup and recovery with Docker Compose on Podman
 lab           all  real agents under faults and rolling restarts
 proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors
@@ -216,9 +217,11 @@ step_pages() {
 
 step_balancer() { with 'linux root namespaces debootstrap ip micromamba' ./scripts/e2e/balancer/run.sh; }
 
-step_printed() { with 'linux root namespaces checkout debootstrap dpkg ip curl openssl chromium certutil' ./scripts/e2e/printed/run.sh; }
+step_printed() { with 'linux root namespaces checkout debootstrap dpkg ip curl jq openssl chromium certutil' ./scripts/e2e/printed/run.sh; }
 
 step_vagrant() { with 'linux root namespaces debootstrap dpkg ip vagrant ssh socat curl' ./scripts/e2e/vagrant/run.sh; }
+
+step_ansible() { with 'linux root namespaces checkout debootstrap dpkg ip ansible-playbook ssh curl jq' ./scripts/e2e/ansible/run.sh; }
 
 step_vms() { with 'linux root namespaces debootstrap ip vagrant libvirtd virsh qemu-system-x86_64 qemu-img curl' ./scripts/e2e/vms/run.sh; }
 
@@ -289,6 +292,7 @@ step_install() {
     chromium slapd krb5-kdc krb5-admin-server krb5-user # tests
     systemd strace                                      # deployment
     vagrant openssh-client socat                        # vagrant
+    ansible-core jq                                     # ansible, printed
     skopeo umoci procps ruby                            # containers
     podman crun netavark aardvark-dns iptables          # containers
     nftables iproute2 e2fsprogs util-linux mount        # lab

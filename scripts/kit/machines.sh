@@ -47,6 +47,20 @@ power_on() {
   expect "systemd responds" soon guest "$1" systemctl is-active basic.target
 }
 
+# power_off N kills a machine without a shutdown.
+power_off() {
+  kill -KILL "${outer[$1]}"
+  wait "${outer[$1]}" 2>/dev/null || true
+  soon fails test -e "/proc/${init[$1]}/ns/net" # systemd ends a moment after unshare
+}
+
+# create_machine N boots a new copy of the image.
+create_machine() {
+  cp -a "$work/image" "$work/n$1"
+  echo "n$1" >"$work/n$1/etc/hostname"
+  power_on "$1"
+}
+
 create_machines() {
   local n
   cgroup=$(own_cgroup)/machines-test-$$ init=() outer=() boots=0
@@ -54,11 +68,7 @@ create_machines() {
   ip link set lo up
   ip link add br0 up address 02:00:00:00:00:fe type bridge
   ip address add 10.0.0.254/24 dev br0
-  for n in 1 2 3; do
-    cp -a "$work/image" "$work/n$n"
-    echo "n$n" >"$work/n$n/etc/hostname"
-    power_on "$n"
-  done
+  for n in 1 2 3; do create_machine "$n"; done
 }
 
 create_cluster() {

@@ -400,8 +400,9 @@ func (v View) anonymousUsersNeedSeats() bool {
 func (s *seatAllocator) assignmentsRefused(assigns string) string {
 	hasGroups := count(s.txn, tableSeatGroups) > 0
 	for _, k := range []SeatKind{SeatNamed, SeatDocument} {
-		isAutomatic := assigns == "both" || assigns == string(k) || k == SeatNamed && hasGroups
-		if isAutomatic && s.owned.room(k, &s.count) > 0 {
+		goesToAnyUser := assigns == "both" || assigns == string(k)
+		goesToMembers := k == SeatNamed && hasGroups
+		if (goesToAnyUser || goesToMembers) && s.owned.room(k, &s.count) > 0 {
 			return ""
 		}
 	}

@@ -94,7 +94,8 @@ func (a *Access) mayShareHost() bool {
 		for _, address := range other.Hosts {
 			host, _, hasPath := strings.Cut(address, "/")
 			overlaps := func(own string) bool { return glob.Matches(own, host) || glob.Matches(host, own) }
-			if hasPath && (a.app == nil || other.Name == a.app.Name || slices.ContainsFunc(a.app.Hosts, overlaps)) {
+			isAtOwnHost := a.app == nil || other.Name == a.app.Name || slices.ContainsFunc(a.app.Hosts, overlaps)
+			if hasPath && isAtOwnHost {
 				return true
 			}
 		}

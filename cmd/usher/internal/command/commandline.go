@@ -181,6 +181,7 @@ func (a *lineParser) noteValue(f cli.Flag, value string) error {
 func checkValue(f cli.Flag, name, value string) (string, error) {
 	var err error
 	next := ""
+
 	switch f.(type) {
 	case *cli.BoolFlag:
 		_, err = strconv.ParseBool(value)
@@ -202,6 +203,7 @@ func checkValue(f cli.Flag, name, value string) (string, error) {
 		}
 		next = "write it like 30s, 1h30m or 7d"
 	}
+
 	if err != nil {
 		return "", Usage(next, "%s: invalid value %q", name, value)
 	}

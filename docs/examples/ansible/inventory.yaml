@@ -8,4 +8,4 @@ usher:
     usher_package: usher.deb           # on this computer, next to the playbook
     usher_secrets: ~/usher-init.json   # on this computer; gets the admin token and the recovery key
     # usher_advertise: 10.0.0.0/24     # the network between the nodes, if they have several addresses
-    # usher_apply_flags: --prune       # further flags for usher cluster apply
+    # cluster_apply_flags: --prune     # further flags for usher cluster apply

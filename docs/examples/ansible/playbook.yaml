@@ -1,4 +1,4 @@
-# Turns the Debian machines of the inventory into an usher cluster that runs apps. See docs/reference/install.md#ansible.
+# Turns the Debian machines of the inventory into a cluster that runs apps. See docs/reference/install.md#ansible.
 - name: Install usher
   hosts: usher
   become: true
@@ -99,7 +99,8 @@
 
     - name: Apply cluster.yaml
       ansible.builtin.command:
-        cmd: usher cluster apply - --yes --output json {{ usher_apply_flags | default('') }} {{ '--dry-run' if ansible_check_mode else '' }}
+        cmd: usher cluster apply - --yes --output json {{ cluster_apply_flags | default('') }}
+          {{ '--dry-run' if ansible_check_mode else '' }}
         stdin: "{{ lookup('file', 'cluster.yaml') }}"
       register: applied
       when: inventory_hostname == member
@@ -109,5 +110,5 @@
     # This comes last, because usher sets aside the apps of an earlier cluster only if the library for apps exists.
     - name: Turn on the engine for apps
       ansible.builtin.shell: systemctl is-active usher-apps; usher service start --apps
-      register: engine
-      changed_when: engine.stdout_lines[0] != 'active' or 'updated' in engine.stderr
+      register: started
+      changed_when: started.stdout_lines[0] != 'active' or 'updated' in started.stderr

@@ -117,7 +117,7 @@ changed_file() {
   expect "--check succeeds" play --check
   expect "and reports the change" test "$(changed)" = n1
   expect "without making it" fails says new.example 1 usher cluster export
-  expect "the playbook applies it with --widen" play -e usher_apply_flags=--widen
+  expect "the playbook applies it with --widen" play -e cluster_apply_flags=--widen
   expect "the app has the new host" soon serves 3 new.example
 }
 

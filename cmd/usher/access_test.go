@@ -341,7 +341,8 @@ func TestGrantRefusesASecondPattern(t *testing.T) {
 }
 
 func TestRepeatedGrantAddStoresNoCopy(t *testing.T) {
-	stored := api.Grant{Name: "people", GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hr/*", Reach: "path", To: []string{"user:a", "user:b"}}}
+	stored := api.Grant{Name: "people", GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hr/*", Reach: "path"}}
+	stored.To = []string{"user:a", "user:b"}
 	for args, isNew := range map[string]bool{
 		"--to user:b --to user:a":                     false,
 		"--to user:a":                                 true,

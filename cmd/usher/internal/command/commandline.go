@@ -169,7 +169,8 @@ func (a *lineParser) noteValue(f cli.Flag, value string) error {
 	}
 
 	if text, ok := f.(*cli.StringFlag); ok && text.Category == onlyOnce {
-		return Usage("use a separate "+a.path[0].Name+" for each value", "--%s takes one value, but was given %q and %q", text.Name, earlier, value)
+		return Usage("use a separate "+a.path[0].Name+" for each value",
+			"--%s takes one value, but was given %q and %q", text.Name, earlier, value)
 	}
 	if !slices.Contains(a.replaced, f) {
 		a.replaced = append(a.replaced, f)

@@ -214,6 +214,7 @@ func (a *Agent) buildBackend(r *running) {
 		Node: n, store: r.store, gossip: r.gossip, central: r.central, projection: r.projection, door: r.door, load: r.load,
 		newcomers: newcomers, engines: a.engines.All, joins: r.joins, calls: a.calls, snapshot: source, addrs: a.Addrs(),
 		version: a.opts.Version, started: r.started, saver: r.saver, apiCerts: a.listeners.apiCerts, ports: r.ports, files: r.files,
+		logs: r.logs,
 	}
 	r.licenses = &licensecheck.Checker{
 		Node: n, Store: r.store, Vault: a.vault, Credentials: a.creds, Egress: a.egress, Advertise: a.advertise, Join: a.cfg.Cluster.Join,

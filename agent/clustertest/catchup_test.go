@@ -26,6 +26,7 @@ import (
 func TestThirtyNodesThatJoinAtOnceMakeFewHandshakes(t *testing.T) {
 	testtier.SkipUnderRace(t, "it runs thirty agents")
 	t.Parallel()
+	// They make about 600 handshakes. If each node gossips before it has the state, and dials every newcomer, they make about 900.
 	const joining, mostHandshakes = 30, 780
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)

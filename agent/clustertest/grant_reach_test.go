@@ -134,10 +134,10 @@ func TestGrantPointsOutNamesThatMatchNothing(t *testing.T) {
 			{"Sales", "", "user:ada", "[Sales matches no deployed app]"},
 			{"", "/reports/", "user:ada", "use the path /reports/*"},
 			{"", "/reports/a.html", "user:ada", "[]"},
-			{"", "/hr/*,/pay/*", "user:ada", "is not a list or a regular expression"},
-			{"", "/{hr,pay}/*", "user:ada", "is not a list or a regular expression"},
-			{"", "/admin/.*", "user:ada", "is not a list or a regular expression"},
-			{"hr|pay", "", "user:ada", "is not a list or a regular expression"},
+			{"", "/hr/*,/pay/*", "user:ada", "looks like a list or a regular expression"},
+			{"", "/{hr,pay}/*", "user:ada", "looks like a list or a regular expression"},
+			{"", "/admin/.*", "user:ada", "looks like a list or a regular expression"},
+			{"hr|pay", "", "user:ada", "looks like a list or a regular expression"},
 			{"", "/.well-known/*", "user:ada", "[]"},
 		} {
 			g := c.grantWiki("g", api.GrantSpec{Document: test.document, Path: test.path, To: []string{test.to}}, api.Widen(api.WidenAllow))

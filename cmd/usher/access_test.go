@@ -342,12 +342,12 @@ func TestGrantRefusesASecondPattern(t *testing.T) {
 
 func TestRepeatedGrantAddStoresNoCopy(t *testing.T) {
 	stored := api.Grant{Name: "people", GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hr/*", Reach: "path"}}
-	stored.To = []string{"user:a", "user:b"}
+	stored.To = []string{"user:a", "group:hr"}
 	for args, isNew := range map[string]bool{
-		"--to user:b --to user:a":                     false,
-		"--to user:a":                                 true,
-		"--to user:a --to user:b --reach application": true,
-		"--to user:a --to user:b hr":                  true,
+		"--to group:HR --to user:a": false,
+		"--to user:a":               true,
+		"--to user:a --to group:hr --reach application": true,
+		"--to user:a --to group:hr hr":                  true,
 	} {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.on("GET /v1/grants", api.List[api.Grant]{Items: []api.Grant{stored}})

@@ -211,7 +211,8 @@ func TestFlagWithSeveralValuesWarnsOfTheOneUsed(t *testing.T) {
 		"-o table version --json":                        `warning: --output takes one value, but was given different ones; using the last, "json"`,
 		"version --timeout 60s --timeout 1m":             "",
 		"grant add --to anyone --to signed-in":           "",
-		"grant add --yes --yes":                          "",
+		"license apply --control 1 --control 2":          "warning: --control takes one value, but was given different ones; using the last",
+		"grant add --yes --yes=1":                        "",
 		"grant add --yes --yes=false":                    `warning: --yes takes one value, but was given different ones; using the last, "false"`,
 	} {
 		f := newFixture(t)

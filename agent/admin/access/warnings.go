@@ -104,8 +104,8 @@ func UselessGrants(v fsm.View, application string) (reasons []string) {
 func (s *site) unmatchedPattern(g *fsm.Grant) []string {
 	for _, syntax := range []string{",/", "/.*", "|", "{"} {
 		if written := g.Document + g.Path; strings.Contains(written, syntax) {
-			return []string{fmt.Sprintf("%s is not a list or a regular expression: only * and ? are wildcards, so it may protect nothing; "+
-				"add one grant for each folder or document", written)}
+			return []string{fmt.Sprintf("%s looks like a list or a regular expression, but only * and ? are wildcards, so it may "+
+				"protect nothing; add one grant for each folder or document", written)}
 		}
 	}
 

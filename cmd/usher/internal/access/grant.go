@@ -3,7 +3,7 @@ package access
 import (
 	"cmp"
 	"context"
-	"slices"
+	"maps"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -148,18 +148,29 @@ func equalGrant(c *command.Call, spec api.GrantSpec) (api.Grant, bool) {
 	if spec.Path != "" {
 		spec.Reach = cmp.Or(spec.Reach, fsm.ReachPath)
 	}
-	sorted := func(to []string) []string { return slices.Compact(slices.Sorted(slices.Values(to))) }
 
 	all, _ := command.ListAll(c, c.API.Grants)
 	for _, g := range all.Items {
 		samePlace := g.Application == spec.Application && g.Document == spec.Document && g.Path == spec.Path
-		if samePlace && g.Reach == spec.Reach && slices.Equal(sorted(g.To), sorted(spec.To)) {
+		if samePlace && g.Reach == spec.Reach && maps.Equal(grantees(g.To), grantees(spec.To)) {
 			full, err := command.InvokeWith(c, c.API.Grant, g.Name) // The list omits the warnings.
 			full.IfRemoved = nil
 			return full, err == nil
 		}
 	}
 	return api.Grant{}, false
+}
+
+// grantees returns the entries of a grant's To as a set, with groups spelled as the door compares them.
+func grantees(to []string) map[string]bool {
+	out := map[string]bool{}
+	for _, who := range to {
+		if group, ok := strings.CutPrefix(who, fsm.ToGroup); ok {
+			who = fsm.ToGroup + grant.Group(group)
+		}
+		out[who] = true
+	}
+	return out
 }
 
 // grantAdded prints a new grant, and who can now open what it was meant for. If it has missed that, it also prints the right command.

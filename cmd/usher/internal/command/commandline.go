@@ -62,11 +62,18 @@ func ParseLine(globals []cli.Flag, commands []*cli.Command, args []string) (Line
 	}
 
 	for _, f := range a.replaced {
-		a.warnings = append(a.warnings,
-			fmt.Sprintf("--%s takes one value, but was given different ones; using the last, %q", f.Names()[0], a.values[f]))
+		name := f.Names()[0]
+		warning := fmt.Sprintf("--%s takes one value, but was given different ones; using the last", name)
+		if !slices.Contains(confidentialFlags, name) {
+			warning += fmt.Sprintf(", %q", a.values[f])
+		}
+		a.warnings = append(a.warnings, warning)
 	}
 	return a.Line, nil
 }
+
+// confidentialFlags may hold a secret, such as a webhook's URL, which must not reach a script's log.
+var confidentialFlags = []string{"body", "control", "serial", "url"}
 
 type lineParser struct {
 	Line
@@ -185,7 +192,10 @@ func checkValue(f cli.Flag, name, value string) (string, error) {
 
 	switch f.(type) {
 	case *cli.BoolFlag:
-		_, err = strconv.ParseBool(value)
+		var is bool
+		if is, err = strconv.ParseBool(value); err == nil {
+			value = strconv.FormatBool(is)
+		}
 		next = "write " + name + " or " + name + "=false"
 	case *cli.IntFlag, *cli.IntSliceFlag:
 		var n int

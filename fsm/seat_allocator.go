@@ -386,7 +386,7 @@ func (v View) NewcomersRefused(now Stamp) string {
 func (v View) anonymousUsersNeedSeats() bool {
 	owners := v.Owners()
 	for _, n := range v.Nodes() {
-		for _, engine := range n.Engines {
+		for _, engine := range v.EnginesAt(n) {
 			a := OwnerOf(owners, engine)
 			if (a == nil || a.Seats) && UserSource.In(v.For(a)) == SourceNone {
 				return true
@@ -399,16 +399,16 @@ func (v View) anonymousUsersNeedSeats() bool {
 // assignmentsRefused is the part of NewcomersRefused that applies if only named and document seats remain. assigns is license.assign.
 func (s *seatAllocator) assignmentsRefused(assigns string) string {
 	hasGroups := count(s.txn, tableSeatGroups) > 0
+	hasSeatsForAnyone := s.owned.Session+s.owned.Usage+s.count.Usage > 0
 	for _, k := range []SeatKind{SeatNamed, SeatDocument} {
 		goesToAnyUser := assigns == "both" || assigns == string(k)
-		goesToMembers := k == SeatNamed && hasGroups
+		goesToMembers := k == SeatNamed && hasGroups && !hasSeatsForAnyone // Free seats for members must not hide that the others have run out.
 		if (goesToAnyUser || goesToMembers) && s.owned.room(k, &s.count) > 0 {
 			return ""
 		}
 	}
 
 	// Users expect a seat if their group gets seats, or if the license has some for everyone. These have run out.
-	hasSeatsForAnyone := s.owned.Session+s.owned.Usage+s.count.Usage > 0
 	hasSeatsForHolders := s.owned.Named+s.owned.Document+s.owned.Tokens > 0
 	isByHand := assigns == "none" && hasSeatsForHolders && !hasGroups
 	switch {

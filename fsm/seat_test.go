@@ -632,6 +632,7 @@ func TestNewcomersAreReportedAsRefusedOnlyIfTheyExpectASeat(t *testing.T) {
 		{"no seat is assigned by hand", []Term{named}, []Command{byHand}, "license.assign is none, and no user or group has been assigned a seat"},
 		{"automatic seats have run out", []Term{named}, []Command{ada, ben}, taken},
 		{"session seats have run out", []Term{named, sessions}, []Command{byHand, ada, take(1, "eve", "")}, taken},
+		{"they have run out beside a group's", []Term{named, sessions}, []Command{byHand, group, take(1, "eve", "")}, taken},
 	} {
 		r := newReplica(t).init()
 		r.upgrade(levelPortal)
@@ -644,5 +645,19 @@ func TestNewcomersAreReportedAsRefusedOnlyIfTheyExpectASeat(t *testing.T) {
 		if got := r.f.View().NewcomersRefused(r.f.View().now); got != c.want {
 			t.Errorf("%s: NewcomersRefused() = %q, want %q", c.name, got, c.want)
 		}
+	}
+}
+
+func TestAnonymousUsersOfASharedEngineAreReportedAsRefused(t *testing.T) {
+	r := newReplica(t).init()
+	r.upgrade(LevelSharedEngines)
+	r.license(Term{Kind: SeatNamed, Count: 2})
+	urls := []string{"http://10.0.0.8"}
+	r.must(&PutApplication{Application: Application{
+		Name: "qv", Hosts: []string{"qv.example"}, Seats: true, EngineURLs: urls, SharedURLs: urls, EngineNames: []string{"qv"},
+	}})
+
+	if got := r.f.View().NewcomersRefused(r.f.View().now); !strings.Contains(got, "require identified users") {
+		t.Errorf("NewcomersRefused() = %q, want it to say that users must be identified", got)
 	}
 }

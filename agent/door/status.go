@@ -206,7 +206,7 @@ func (d *Door) Refuses() string {
 	case set.areUnusable():
 		return "this node cannot use the cluster's settings (see usher status on that node)"
 	case len(dir.Engines) == 0:
-		return "the cluster has no engine"
+		return placement.NoEngine
 	}
 	return cmp.Or(set.availability(d.balancer.Engines(dir, set.forBalancer(), ""), false), set.providerFault())
 }

@@ -182,3 +182,6 @@ func startShare(c *Candidate, now time.Time, ramp time.Duration) int64 {
 	}
 	return minStartShare + int64(float64(1000-minStartShare)*float64(age)/float64(ramp))
 }
+
+// NoEngine is the reason that a door gives for refusing new users while there is no Candidate at all.
+const NoEngine = "the cluster has no engine"

@@ -43,8 +43,10 @@ func (s State) needsOwnWarning(o rpc.Outage, open []*fsm.Alert) bool {
 	}
 
 	// new_users_refused notifies the receivers of this outage, unless its alert is still open for an earlier cause.
+	// The lack of any engine is no other cause: the first application has then never served.
 	subject, _, _ := strings.Cut(o.Reason, ": ")
 	return slices.ContainsFunc(open, func(a *fsm.Alert) bool {
-		return a.Warning == api.WarnNewUsersRefused && !strings.Contains(a.Text, subject)
+		isSameCause := strings.Contains(a.Text, subject) || strings.Contains(a.Text, placement.NoEngine)
+		return a.Warning == api.WarnNewUsersRefused && !isSameCause
 	})
 }

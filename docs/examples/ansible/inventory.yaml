@@ -6,6 +6,6 @@ usher:
     n3: {ansible_host: 10.0.0.3}
   vars:
     usher_package: usher.deb           # on this computer, next to the playbook
-    usher_secrets: ~/usher-init.json   # on this computer; gets the admin token and the recovery key
+    usher_secrets: ~/usher-init.json   # on this computer, absolute or with ~; gets the tokens and the recovery key
     # usher_advertise: 10.0.0.0/24     # the network between the nodes, if they have several addresses
     # cluster_apply_flags: --prune     # further flags for usher cluster apply

@@ -103,8 +103,8 @@ type Agent struct {
 	creds       *transport.Credentials
 	certificate *member.Certificate
 	port        *transport.Port
-	advertise   string // the address at which other nodes dial this one
-	joinedLarge bool   // the cluster was large when this node joined, and knows its address
+	advertise   string        // the address at which other nodes dial this one
+	stateWait   time.Duration // see membership.Config.StateWait
 	nodes       *member.Dialer
 	calls       *rpc.Client
 	egress      *egress.Guard // guards connections to addresses that operators configure

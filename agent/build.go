@@ -88,7 +88,7 @@ func (a *Agent) openGossip(r *running) (err error) {
 		Votes:     func() bool { return r.store.VotesWith(n.Self) },
 		Large:     func() bool { v := n.View(); return consensus.Large(v, len(v.Nodes())) },
 		Joining:   a.joining,
-		StateWait: a.stateWait(),
+		StateWait: a.stateWait,
 		Log:       logs.For(n.Log, "gossip"), Registerer: a.registry,
 	})
 	if err != nil {
@@ -107,16 +107,6 @@ func (a *Agent) joining() <-chan struct{} {
 		return v.Newer()
 	}
 	return nil
-}
-
-// stateWait returns how long gossip waits for the state after a join.
-func (a *Agent) stateWait() time.Duration {
-	// In a large cluster, many nodes may be starting, and their gossip would slow down the leader's handshakes with them. The wait is
-	// limited, so that a node that the leader cannot reach still becomes known.
-	if a.joinedLarge && a.guard.Boot.Number == 1 {
-		return time.Minute
-	}
-	return 0
 }
 
 // openDoor creates the door, its view of the cluster and the allocator of its sessions' seats.

@@ -181,8 +181,15 @@ func (a *Agent) openClusterPort(ctx context.Context, dir *pki.Dir, addresses *ad
 	if a.advertise != joinedAt {
 		a.nodes.Saved = append(a.nodes.Saved, others...)
 	}
+
+	// Many nodes may be joining a large cluster, and their gossip would slow down the leader's handshakes with them. The wait is limited,
+	// so that a node that the leader cannot reach still becomes known.
 	slices.Sort(others) // The addresses of --join are usually listed twice.
-	a.joinedLarge = a.advertise == joinedAt && len(slices.Compact(others)) >= consensus.LargeFrom
+	isLarge := len(slices.Compact(others)) >= consensus.LargeFrom
+	if isLarge && a.advertise == joinedAt && a.guard.Boot.Number == 0 {
+		a.stateWait = time.Minute
+	}
+
 	calls := rpc.NewClient(a.nodes.DialFunc(transport.ProtoAPI), n.View)
 	a.calls, a.guard.Calls, a.guard.Port = calls, calls, a.port
 	a.teardown.push("calls to other nodes", func() error { calls.Close(); return nil })

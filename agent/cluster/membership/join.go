@@ -59,15 +59,13 @@ func newJoiner(m *Membership) *joiner {
 // run starts a round of joins immediately and then every 15 s. It starts one within a second while no other member is known, or
 // when a new contact appears. The latter happens when a node joins, and when this one receives the node table from Raft.
 func (j *joiner) run(ctx context.Context) {
-	wasJoining := j.m.cfg.Joining() != nil
-	j.awaitState(ctx)
-
 	// After a restart no contact is new, and none can be left to gossip.
-	if !wasJoining {
+	if j.m.cfg.Joining() == nil {
 		for _, contact := range j.m.cfg.Contacts() {
 			j.meet(contact)
 		}
 	}
+	j.awaitState(ctx)
 	j.round(ctx)
 
 	rest, waited := joinInterval, time.Duration(0)

@@ -163,7 +163,6 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	}
 	last := m.Peers()
 	next := merge(last, seen, m.reports.load, m.cfg.Now())
-	failUnconfirmed(last, next, m.cfg.Now())
 	keepSuspect(last, next, m.cfg.Delayed)
 	if equalPeers(last, next) {
 		return nil

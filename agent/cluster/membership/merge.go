@@ -19,38 +19,6 @@ const retention = 24 * time.Hour
 // longer than this.
 const minSuspicion = time.Second
 
-// merge builds the next list of peers from the last one and memberlist's current view:
-// one entry per node, the highest boot wins, and a node that is no longer seen has
-// failed, unless it had left. loads returns the last report of one boot.
-func merge(last, seen []peer.Peer, loads func(peer.ID, uint64) peer.Load, now time.Time) []peer.Peer {
-	all := newestBoots(append(slices.Clone(seen), markMissing(last)...))
-	for i := range all {
-		p := &all[i]
-		p.Since = now
-		if old, ok := findPeer(last, p.ID); ok && old.Boot == p.Boot {
-			p.Status = smoothedStatus(old, p.Status, now)
-			if old.Status == p.Status {
-				p.Since = old.Since
-			}
-		}
-		p.Load = loads(p.ID, p.Boot)
-	}
-	return slices.DeleteFunc(all, func(p peer.Peer) bool {
-		gone := p.Status == peer.StatusFailed || p.Status == peer.StatusLeft
-		return gone && now.Sub(p.Since) >= retention
-	})
-}
-
-// smoothedStatus returns the status to publish for a peer, given gossip's current one. It keeps a failed peer suspect for
-// minSuspicion.
-func smoothedStatus(old peer.Peer, is peer.Status, now time.Time) peer.Status {
-	fresh := old.Status == peer.StatusAlive || old.Status == peer.StatusSuspect && now.Sub(old.Since) < minSuspicion
-	if is == peer.StatusFailed && fresh {
-		return peer.StatusSuspect
-	}
-	return is
-}
-
 // smallSuspicion is how long memberlist suspects a node in a cluster that has too few nodes to confirm a suspicion twice, which is one of
 // up to smallCluster nodes.
 const (
@@ -58,31 +26,51 @@ const (
 	smallCluster   = 3
 )
 
-// failUnconfirmed marks the peers in next as failed that a small cluster has suspected for smallSuspicion. For about a minute after a
-// restart, memberlist counts the earlier boot as a further node. It then waits three times as long, for a confirmation that cannot come.
-func failUnconfirmed(last, next []peer.Peer, now time.Time) {
+// merge builds the next list of peers from the last one and memberlist's current view:
+// one entry per node, the highest boot wins, and a node that is no longer seen has
+// failed, unless it had left. loads returns the last report of one boot.
+func merge(last, seen []peer.Peer, loads func(peer.ID, uint64) peer.Load, now time.Time) []peer.Peer {
+	all := newestBoots(append(slices.Clone(seen), markMissing(last)...))
 	nodes := 0
-	for _, p := range next {
+	for _, p := range all {
 		if p.Status != peer.StatusLeft {
 			nodes++
 		}
 	}
-	if nodes > smallCluster {
-		return
+
+	for i := range all {
+		p := &all[i]
+		p.Since = now
+		if old, ok := findPeer(last, p.ID); ok && old.Boot == p.Boot {
+			p.Status = smoothedStatus(old, p.Status, nodes, now)
+			if old.Status == p.Status {
+				p.Since = old.Since
+			}
+		}
+		p.Load = loads(p.ID, p.Boot)
 	}
 
-	for i, p := range next {
-		old, _ := findPeer(last, p.ID)
-		switch {
-		case p.Status != peer.StatusSuspect || old.Boot != p.Boot:
-		case old.Status == peer.StatusFailed: // memberlist's suspicion has not ended yet
-			next[i].Status = old.Status
-			next[i].Since = old.Since
-		case now.Sub(p.Since) >= smallSuspicion:
-			next[i].Status = peer.StatusFailed
-			next[i].Since = now
-		}
+	return slices.DeleteFunc(all, func(p peer.Peer) bool {
+		gone := p.Status == peer.StatusFailed || p.Status == peer.StatusLeft
+		return gone && now.Sub(p.Since) >= retention
+	})
+}
+
+// smoothedStatus returns the status to publish for a peer, given gossip's current one and the cluster's size. It keeps a failed
+// peer suspect for minSuspicion.
+func smoothedStatus(old peer.Peer, is peer.Status, nodes int, now time.Time) peer.Status {
+	fresh := old.Status == peer.StatusAlive || old.Status == peer.StatusSuspect && now.Sub(old.Since) < minSuspicion
+	if is == peer.StatusFailed && fresh {
+		return peer.StatusSuspect
 	}
+
+	// For about a minute after a restart, memberlist counts the earlier boot as a further node. In a small cluster, it then waits three
+	// times as long, for a confirmation that cannot come.
+	isOverdue := old.Status == peer.StatusFailed || old.Status == peer.StatusSuspect && now.Sub(old.Since) >= smallSuspicion
+	if is == peer.StatusSuspect && isOverdue && nodes <= smallCluster {
+		return peer.StatusFailed
+	}
+	return is
 }
 
 // keepSuspect undoes the step from suspect to failed in next for the peers that are only delayed.

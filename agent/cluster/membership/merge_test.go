@@ -121,10 +121,10 @@ func TestOnlyASmallClusterEndsASuspicionItself(t *testing.T) {
 	} {
 		last, next := alivePeers(tc.nodes), alivePeers(tc.nodes)
 		last[0].Status = tc.was
+		last[0].Since = now.Add(-tc.lasted)
 		next[0].Status = tc.is
-		next[0].Since = now.Add(-tc.lasted)
 
-		failUnconfirmed(last, next, now)
+		next = merge(last, next, func(peer.ID, uint64) peer.Load { return peer.Load{} }, now)
 		if next[0].Status != tc.want {
 			t.Errorf("%s: the node is %s, want %s", name, next[0].Status, tc.want)
 		}

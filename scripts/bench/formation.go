@@ -67,7 +67,7 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 			out.goals = append(out.goals, ratio)
 		}
 	}
-	row("formed", ours.formed, theirs.formed, 3)
+	row("formed", ours.formed, theirs.formed, 1.5)
 	row("calm after a restart", ours.restarted, theirs.restarted, 2)
 	out.facts, out.tables = []string{fact}, []report.Table{table}
 	if idle != nil {

@@ -111,15 +111,19 @@ func TestJoiningNodeGossipsItsReportOnceItsClusterTurnsOutSmall(t *testing.T) {
 		c.settle()
 		nd.m.Report(peer.Load{CPUPermille: 7})
 		time.Sleep(forwardEvery + urgentPause/2)
+		synctest.Wait()
 		if sent := value(t, nd.m.metrics.reportsSent); sent != 1 || !nd.m.transport.pool.large.Load() {
 			t.Fatalf("the joining node has sent %d reports, want one, as in a large cluster", sent)
 		}
 
-		// memberlist asks for reports five times a second.
+		due := nd.m.reports.nextSend
 		close(nd.getsState)
-		time.Sleep(urgentPause + 200*time.Millisecond)
-		if sent := value(t, nd.m.metrics.reportsSent); sent != 2 || nd.m.reports.onRing.Load() {
-			t.Errorf("the node has sent %d reports, want the first again, by gossip", sent)
+		synctest.Wait()
+		if queued := nd.m.reports.queue.NumQueued(); queued != 1 || nd.m.reports.onRing.Load() {
+			t.Errorf("%d reports are queued for gossip, want the node's own, and the ring left", queued)
+		}
+		if got := nd.m.reports.nextSend; !got.Equal(due) {
+			t.Errorf("the next report is due at %v, want it still at %v", got, due)
 		}
 	})
 }

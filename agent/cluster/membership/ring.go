@@ -81,10 +81,10 @@ func (r *reports) useRing(on bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	// nextSend stays, or every later report would wait for the shifted schedule.
 	wasOn := r.onRing.Swap(on)
-	if _, hasOwn := r.byNode[r.self]; wasOn && !on && hasOwn {
-		r.unsent = true
-		r.nextSend = time.Time{}
+	if own, hasOwn := r.byNode[r.self]; wasOn && !on && hasOwn {
+		r.queue.QueueBroadcast(broadcast{r.self, own.raw})
 	}
 }
 

@@ -29,7 +29,7 @@ type delegate struct {
 	addresses     *addressBook
 	reports       *reports
 	onChange      func()
-	onJoin        func(peer.ID)
+	onJoin        func(id peer.ID, boot uint64)
 	onFailedProbe func(peer.ID)
 	now           func() time.Time
 	log           zerolog.Logger
@@ -70,8 +70,8 @@ func (d *delegate) MergeRemoteState(b []byte, _ bool) { d.reports.mergeState(b) 
 
 // NotifyJoin implements memberlist.EventDelegate. It is also called for nodes that return.
 func (d *delegate) NotifyJoin(n *memberlist.Node) {
-	id, _, _ := parseName(n.Name) // NotifyAlive has validated the name.
-	d.onJoin(id)
+	id, boot, _ := parseName(n.Name) // NotifyAlive has validated the name.
+	d.onJoin(id, boot)
 }
 
 // NotifyLeave implements memberlist.EventDelegate. It is called for failed nodes too.

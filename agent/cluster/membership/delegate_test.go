@@ -27,7 +27,7 @@ func newDelegate(t *testing.T, log zerolog.Logger) *delegate {
 	r := newReports(Config{Self: ownID, Boot: 5, Now: now}, func() int { return 3 }, m)
 	return &delegate{
 		self: ownID, boot: 5, meta: encodeMeta(meta{Name: "self"}), addresses: newAddressBook(), reports: r,
-		onChange: func() {}, onJoin: func(peer.ID) {}, now: now, log: log,
+		onChange: func() {}, onJoin: func(peer.ID, uint64) {}, now: now, log: log,
 	}
 }
 

@@ -75,9 +75,10 @@ func TestLargeClusterListsJoinsInBatchesAndOtherChangesAtOnce(t *testing.T) {
 		note func(*Membership)
 		want time.Duration
 	}{
-		"a join":         {func(m *Membership) { m.noteJoin("zzzzzzzzzzzzzzzz") }, interval},
+		"a join":         {func(m *Membership) { m.noteJoin("zzzzzzzzzzzzzzzz", 1) }, interval},
+		"a restart":      {func(m *Membership) { m.noteJoin("zzzzzzzzzzzzzzzz", 2) }, 0},
 		"news of a join": {func(m *Membership) { m.noteGossip([]byte{typeAlive, 0}) }, idleInterval},
-		"a return":       {func(m *Membership) { m.noteJoin(m.Peers()[1].ID) }, 0},
+		"a return":       {func(m *Membership) { m.noteJoin(m.Peers()[1].ID, 1) }, 0},
 		"a suspicion":    {func(m *Membership) { m.noteGossip([]byte{typeSuspect, 0}) }, 0},
 		"a failure":      {func(m *Membership) { m.noteGossip([]byte{typeDead, 0}) }, 0},
 		"a refutation": {func(m *Membership) {

@@ -76,9 +76,11 @@ func (m *Membership) noteChange() {
 }
 
 // noteJoin is called when memberlist lists a node as alive that it did not list before.
-func (m *Membership) noteJoin(id peer.ID) {
+func (m *Membership) noteJoin(id peer.ID, boot uint64) {
 	// Users may be waiting for a node that returns. Nobody waits for a new one, so a large cluster lists several at a time.
-	if _, returns := m.Peer(id); returns || !m.reports.onRing.Load() {
+	_, isKnown := m.Peer(id)
+	returns := isKnown || boot > 1
+	if returns || !m.reports.onRing.Load() {
 		m.noteChange()
 		return
 	}

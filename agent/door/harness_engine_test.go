@@ -40,6 +40,8 @@ type fakeEngine struct {
 	starts int
 	handle http.HandlerFunc // replaces the default handler
 	raw    func(net.Conn)   // if set, it serves each connection instead of the HTTP server
+
+	isSilent bool // dials are neither accepted nor refused
 }
 
 func newFakeEngine(s *testCluster, nd *node) *fakeEngine {
@@ -134,7 +136,13 @@ func (e *fakeEngine) Health() (peer.Health, time.Time) {
 func (e *fakeEngine) Dial(ctx context.Context) (net.Conn, error) {
 	e.mu.Lock()
 	e.dials++
+	isSilent := e.isSilent
 	e.mu.Unlock()
+	if isSilent {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+
 	c, err := e.host.DialContext(ctx, "tcp", e.Host())
 	if upstream.Refused(err) {
 		e.setHealth(peer.Dead)

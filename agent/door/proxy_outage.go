@@ -29,35 +29,41 @@ const (
 	returnNoticed = time.Second
 )
 
-// awaitEngine repeats an attempt that failed with f while the session waits for its engine. It returns the last failure.
-func (x *exchange) awaitEngine(ctx context.Context, b balancer.Binding, f *session.Failure) *session.Failure {
-	failAfter := x.set.Place.FailAfter
-	mayReturn := func() bool {
-		if f == nil || b.Opening() || !x.replayable(f) {
-			return false
-		}
-		return f.Silent || f.Refusal == session.RefusedDead && f.DeadFor < failAfter
-	}
-	if !mayReturn() {
-		return f
-	}
+// engineWait is a request's wait for the engine of its session.
+type engineWait struct {
+	until   time.Time
+	hasRoom bool   // the door has memory for the request
+	end     func() // releases that memory
+}
 
-	x.waitsUntil = x.d.cfg.Now() // It does not wait again as a new user.
-	end, hasRoom := x.beginWait()
-	defer end()
+// beginEngineWait starts a wait after the failure f. The caller must end it.
+func (x *exchange) beginEngineWait(f *session.Failure) *engineWait {
+	now := x.d.cfg.Now()
+	x.waitsUntil = now // It does not wait again as a new user.
 
 	// The request needs a limit of its own, because an engine that keeps crashing is never dead for long.
-	until := x.d.cfg.Now().Add(failAfter + enginePause)
+	w := &engineWait{until: now.Add(x.set.Place.FailAfter + enginePause)}
 	if f.Silent {
-		until = until.Add(silenceDecided + x.set.hold())
+		w.until = w.until.Add(silenceDecided + x.set.hold())
 	}
-	for hasRoom && mayReturn() && x.d.cfg.Now().Before(until) && !x.d.sockets.isClosing() {
-		if !pause(ctx, enginePause) {
-			return &session.Failure{ClientGone: true, Err: context.Cause(ctx)}
-		}
-		f = x.awaitHome(ctx, b, x.try(ctx, b, nil))
+
+	w.end, w.hasRoom = x.beginWait()
+	return w
+}
+
+// mayKeepWaiting reports whether a wait has memory and time left, and delays no shutdown.
+func (x *exchange) mayKeepWaiting(w *engineWait) bool {
+	return w.hasRoom && x.d.cfg.Now().Before(w.until) && !x.d.sockets.isClosing()
+}
+
+// repeat makes another attempt on the same route, after a pause.
+func (x *exchange) repeat(ctx context.Context, b balancer.Binding) *session.Failure {
+	if !pause(ctx, enginePause) {
+		return &session.Failure{ClientGone: true, Err: context.Cause(ctx)}
 	}
-	return f
+
+	x.spare = nil // A request that waits has chosen its route, so it is held if that node falls silent.
+	return x.awaitHome(ctx, b, x.try(ctx, b, nil))
 }
 
 // outages holds since when new users have found all engines of an application down. The zero value is ready to use.

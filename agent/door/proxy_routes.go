@@ -1,6 +1,7 @@
 package door
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -18,7 +19,8 @@ import (
 // routes returns the routes to the shared engines.
 func (d *Door) routes() routes.Table { return d.cfg.Directory().SharedRoutes() }
 
-// tryRoutes makes one attempt on b's engine, through as many nodes as that takes. It leaves the last route in x.engine.
+// tryRoutes serves the request on b's engine, through as many nodes and waits as nextStep allows. It returns the failure for decide, or nil,
+// and leaves the route of that result in x.engine.
 func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailure *session.Failure) *session.Failure {
 	x.history = nil
 	if fastFailure == nil {
@@ -27,74 +29,93 @@ func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailur
 		b.Engine = own
 	}
 
-	var tried []peer.ID
-	for {
-		x.engine, x.session = b.Engine, b.Session
-		x.d.noteToken(x.req, b.Session, b.Engine)
-		tried = append(tried, b.Engine.Node())
-		x.spare = x.nextRoute(tried)
-		f := x.awaitHome(ctx, b, x.try(ctx, b, fastFailure))
-		if f == nil {
-			return nil
-		}
-
-		// The other routes seem to work until their next probes, and an upload could not be repeated once one of them has refused it.
-		// So it first waits here.
-		awaited := x.body.streamed() && b.Engine.Node() == x.d.cfg.Self && (f.Silent || f.Refusal == session.RefusedDead)
-		if awaited {
-			f = x.awaitEngine(ctx, b, f)
-			if f == nil || b.Opening() {
-				x.spare = nil
-				return f
-			}
-		}
-
-		// If no route is left now, the spare one still applies, because the attempt has relied on it instead of waiting for its own.
-		if next := x.nextRoute(tried); next != nil {
-			x.spare = next
-		}
-		if !mayReroute(f, x.spare) || !x.replayable(f) {
+	p := progress{binding: b}
+	defer p.endWait()
+	f := x.tryRoute(ctx, &p, b.Engine, fastFailure)
+	for f != nil {
+		a := x.describe(&p, f)
+		switch nextStep(a) {
+		case reportFailure:
 			x.spare = nil
-			if !awaited {
-				f = x.awaitEngine(ctx, b, f)
-			}
-			return x.tryLastRoute(ctx, b, f, tried)
+			return f
+		case reportEarlier:
+			x.engine = p.earlierRoute
+			return p.earlier
+		case beginWaiting:
+			p.wait = x.beginEngineWait(f)
+		case repeatAttempt:
+			f = x.repeat(ctx, p.binding)
+		case takeSpareRoute:
+			f = x.tryRoute(ctx, &p, a.spare.Engine, nil)
+		case takeLastRoute:
+			p.last = a.last
+			p.earlier = f
+			p.earlierRoute = x.engine
+			f = x.tryRoute(ctx, &p, a.last.Engine, nil)
 		}
-		b.Engine, fastFailure = x.spare.Engine, nil
+	}
+	return nil
+}
+
+// progress is what a request has tried on one engine.
+type progress struct {
+	binding balancer.Binding // with the current route
+	tried   []peer.ID
+	spare   *routes.Route // the route that the current one could fall back on when it was taken
+	wait    *engineWait   // nil unless the request waits on the current route
+
+	// These are set once the request takes its last route.
+	last         *routes.Route
+	earlier      *session.Failure
+	earlierRoute peer.EngineID
+}
+
+func (p *progress) endWait() {
+	if p.wait != nil {
+		p.wait.end()
+		p.wait = nil
 	}
 }
 
-// tryLastRoute makes one more attempt if f would take a user from a shared engine that worked at another node's last report. It does so
-// even if this door has given that node up, because this node may be the one that was cut off. It then takes both the engine and the other
-// node for lost, and users can arrive before probes and gossip notice its return. f may be nil.
-func (x *exchange) tryLastRoute(ctx context.Context, b balancer.Binding, f *session.Failure, tried []peer.ID) *session.Failure {
-	if f == nil || b.Opening() || !x.replayable(f) {
-		return f
+// tryRoute makes the first attempt on a route.
+func (x *exchange) tryRoute(ctx context.Context, p *progress, route peer.EngineID, fastFailure *session.Failure) *session.Failure {
+	p.endWait()
+	p.binding.Engine = route
+	p.tried = append(p.tried, route.Node())
+
+	x.engine = route
+	x.session = p.binding.Session
+	x.d.noteToken(x.req, x.session, route)
+
+	p.spare = nil
+	if p.last == nil {
+		p.spare = x.nextRoute(p.tried)
 	}
-	staysDead := f.Refusal == session.RefusedDead && f.DeadFor >= x.set.Place.FailAfter
-	if !staysDead && f.Refusal != session.RefusedUnhealthy {
-		return f
+	x.spare = p.spare
+	return x.awaitHome(ctx, p.binding, x.try(ctx, p.binding, fastFailure))
+}
+
+// describe collects what nextStep needs to know after a failure.
+func (x *exchange) describe(p *progress, f *session.Failure) routeAttempt {
+	a := routeAttempt{
+		attempt:     attempt{Failure: *f, opening: p.binding.Opening(), replayable: x.replayable(f), failAfter: x.set.Place.FailAfter},
+		isOwnUpload: x.body.streamed() && x.engine.Node() == x.d.cfg.Self,
+		isLast:      p.last != nil,
+		isWaiting:   p.wait != nil,
+		hasPatience: p.wait != nil && x.mayKeepWaiting(p.wait),
+		last:        p.last,
+
+		// If no route is left now, the earlier spare still applies, because the attempt has relied on it instead of waiting for its own.
+		spare: cmp.Or(x.nextRoute(p.tried), p.spare),
 	}
 
-	dir := x.directory()
-	route := dir.SharedRoutes().LastWorking(b.Engine.Name(), func(node peer.ID) bool {
-		return dir.Departed(node) || slices.Contains(tried, node)
-	})
-	if route == nil {
-		return f
+	if !a.isLast {
+		dir := x.directory()
+		a.last = dir.SharedRoutes().LastWorking(x.engine.Name(), func(node peer.ID) bool {
+			return dir.Departed(node) || slices.Contains(p.tried, node)
+		})
 	}
-
-	refusedBy := x.engine
-	b.Engine = route.Engine
-	x.engine = b.Engine
-	x.d.noteToken(x.req, b.Session, b.Engine)
-	last := x.awaitHome(ctx, b, x.try(ctx, b, nil))
-	if last == nil || !mayReroute(last, route) || !x.replayable(last) {
-		return last
-	}
-
-	x.engine = refusedBy // The first failure is the reason for the move.
-	return f
+	return a
 }
 
 // nextRoute returns the best route to x.engine through a node that has not been tried, or nil.
@@ -113,22 +134,6 @@ func (x *exchange) nextRoute(tried []peer.ID) *routes.Route {
 func (x *exchange) lacksRoute(engine string) bool {
 	dir := x.directory()
 	return slices.ContainsFunc(dir.Routes[engine], func(r routes.Route) bool { return x.d.peers.Avoids(dir, r.Node.ID) })
-}
-
-// mayReroute reports whether a failure may be that of the route, so that next could succeed. next may be nil.
-func mayReroute(f *session.Failure, next *routes.Route) bool {
-	if next == nil {
-		return false
-	}
-	switch f.Refusal {
-	case session.RefusedGone, session.RefusedUnreachable, session.RefusedNotHere:
-		return true
-	case session.RefusedBusy: // Another node must not send the requests that a circuit breaker keeps from the engine.
-		return f.CircuitOpenFor == 0
-	case session.RefusedDead, session.RefusedUnhealthy:
-		return next.Works()
-	}
-	return false
 }
 
 // tracesPath is the control call that copies the traces of shared engines.

@@ -44,7 +44,13 @@ func (r *Route) Works() bool { return r.Load.Health == peer.Healthy || r.Load.Bu
 // rank returns the route's drawbacks as bits, of which the worst is the highest.
 func (r *Route) rank() (bits int) {
 	for _, drawback := range []bool{
-		r.Gone(), !r.Reported(), !r.Works(), r.Load.Health == peer.Dead, !r.Active, r.Status != peer.StatusAlive, r.Load.NoReload,
+		r.Gone(),                     // It forwards nothing.
+		!r.Reported(),                // It may not have the engine yet.
+		!r.Works(),                   // It refuses new sessions.
+		r.Load.Health == peer.Dead,   // It would also move the open ones.
+		!r.Active,                    // It works, but its operator wants it empty.
+		r.Status != peer.StatusAlive, // It may be about to fail.
+		r.Load.NoReload,              // It serves users, but the owner must also run reloads.
 	} {
 		bits <<= 1
 		if drawback {
@@ -180,20 +186,29 @@ func (t Table) Detour(e peer.EngineID, avoided func(peer.ID) bool) *Route {
 			best = r
 		}
 	}
+
+	// There is no choice if no other node is usable, or if the session's node is no route any more.
 	if best == nil || own == nil {
 		return best
 	}
+
 	if own.Gone() || avoided(own.Node.ID) {
 		// The other node may be the only one that cannot reach the server. It could move the session, so wait for this one to return.
 		if own.Works() && best.Reported() && !best.Works() {
 			return nil
 		}
+
+		// The other node knows at least as much about the server, and can be reached.
 		return best
 	}
+
+	// A working route replaces one that cannot reach the server, or whose node is being emptied.
 	relieves := best.Active && !own.Active
 	if best.Works() && (!own.Works() || relieves) {
 		return best
 	}
+
+	// A change would gain nothing, and would separate the session's requests from its WebSockets.
 	return nil
 }
 

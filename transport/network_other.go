@@ -2,8 +2,23 @@
 
 package transport
 
-import "net"
+import (
+	"net"
+	"syscall"
+)
 
 func listenConfig() net.ListenConfig { return net.ListenConfig{} }
 
 func socketDelivers(net.Conn) bool { return false }
+
+// Acks reports only whether the connection has been closed on this side.
+func (s connSocket) Acks() Acks {
+	c, isSocket := s.conn.(syscall.Conn)
+	if !isSocket {
+		return Acks{}
+	}
+	raw, err := c.SyscallConn()
+	return Acks{IsOpen: err == nil && raw.Control(func(uintptr) {}) == nil}
+}
+
+func (connSocket) SendKeepAlives() {}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"strconv"
 	"sync"
@@ -39,6 +40,8 @@ type fakeEngine struct {
 	probeTime   atomic.Int64 // how long a probe takes, nanoseconds
 	failProbes  atomic.Int64 // how many of the next probes get status 500
 	lastFailure atomic.Int64 // when a probe last failed, in Unix nanoseconds
+
+	acceptsAgain atomic.Int64 // until when it leaves new connections in its queue, in Unix nanoseconds
 
 	dropsRequests atomic.Bool // only probes get a response
 
@@ -80,7 +83,21 @@ func (e *fakeEngine) up() {
 	}
 	server, served := &http.Server{Handler: e.handler()}, make(chan error, 1)
 	e.server, e.served = server, served
-	go func() { served <- server.Serve(ln) }()
+	go func() { served <- server.Serve(pausingListener{ln, e}) }()
+}
+
+// pausingListener accepts no connection before the engine's acceptsAgain.
+type pausingListener struct {
+	net.Listener
+	engine *fakeEngine
+}
+
+func (l pausingListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if until := l.engine.acceptsAgain.Load(); until != 0 {
+		time.Sleep(time.Until(time.Unix(0, until)))
+	}
+	return c, err
 }
 
 // down closes the port and cuts every connection: dials are refused.

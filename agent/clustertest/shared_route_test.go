@@ -137,6 +137,10 @@ func TestSessionAtSeveralDoorsCountsOnceAndEndsEverywhere(t *testing.T) {
 
 		all := c.sessionsAt(other)
 		s := all[slices.IndexFunc(all, func(s api.Session) bool { return strings.HasPrefix(s.ID, first) })]
+		if shown, err := other.API().Session(t.Context(), s.ID); err != nil || shown.WebSockets != len(sockets) {
+			t.Errorf("the session is shown with %d WebSockets and the error %v, want all %d", shown.WebSockets, err, len(sockets))
+		}
+
 		testkit.OK(t, other.API().CloseSession(t.Context(), s.ID))
 		time.Sleep(time.Second)
 		for i, ws := range sockets {

@@ -131,19 +131,11 @@ func (d *Door) hasAlternative(e *session.LocalEngine) bool {
 	return mayMove || d.routes().WorksElsewhere(e.Name(), d.cfg.Self)
 }
 
-// cutSilentEngines ends the requests that wait for an engine whose machine is gone.
-func (d *Door) cutSilentEngines() {
-	for _, e := range d.owner.Engines() {
-		if health, _ := e.Health(); health == peer.Dead && e.IsSilent() && d.hasAlternative(e) {
-			e.Pool.CutSilent(upstream.Outage{})
-		}
-	}
-}
-
-// blameSilence corrects the failure of a request to a local engine if no connection has opened, or if cutSilentEngines has ended it.
+// blameSilence corrects the failure of a request to a local engine if no connection has opened, or if DropDead has ended it.
 func (d *Door) blameSilence(e *session.LocalEngine, f *session.Failure, method []byte) *session.Failure {
 	wasCut := f.Refusal == session.RefusedUnreachable
 	notConnected := f.Refusal == session.RefusedBusy
+	acceptsProbes := e.Busy() && e.Responds()
 	health, since := e.Health()
 
 	switch {
@@ -153,7 +145,7 @@ func (d *Door) blameSilence(e *session.LocalEngine, f *session.Failure, method [
 		return &session.Failure{Refusal: session.RefusedDead, DeadFor: d.cfg.Now().Sub(since), Sent: f.Sent, Err: f.Err}
 	case wasCut:
 		f.Refusal = session.RefusedLost
-	case notConnected && d.routes().Has(e.Name()) && !e.Busy():
+	case notConnected && d.routes().Has(e.Name()) && !acceptsProbes:
 		_, isLate := errors.AsType[*upstream.TimeoutError](f.Err)
 		f.Silent = isLate || egress.Unreachable(f.Err)
 	}

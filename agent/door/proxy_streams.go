@@ -22,6 +22,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
 )
 
 // proxiedWebSocket is an open WebSocket through this agent. The request's handler has returned, so it holds what is needed to count
@@ -125,6 +126,9 @@ func (ws *proxiedWebSocket) End(why ending.Reason) {
 		ws.w.Shutdown(closeServiceRestart, closeGrace)
 	}
 }
+
+// Upstream implements session.Socket.
+func (ws *proxiedWebSocket) Upstream() transport.Socket { return ws.w.Server() }
 
 // report reports the first reason for the WebSocket's end, unless that is 0.
 func (ws *proxiedWebSocket) report(why ending.Reason) {

@@ -278,6 +278,11 @@ func (e *Engine) dialOnce(ctx context.Context) (net.Conn, error) {
 		e.localAddr = addr
 		e.mu.Unlock()
 		e.observe(sawConnection, "")
+
+		if p, _ := ctx.Value(probeConnKey{}).(*probeConn); p != nil && p.Conn == nil && !addr.IsValid() {
+			p.Conn = conn
+			return p, nil
+		}
 	case Refused(err):
 		e.metrics.dial("refused")
 		e.observe(sawRefusal, "connection refused")

@@ -22,9 +22,11 @@
 // garbage gets no new sessions but keeps those it has. Refused connections, the
 // operating system's response when nothing listens, mean that it is dead. It takes two
 // refusals, 10 ms apart. An engine is also dead if its machine has not responded at all
-// for 20 seconds, unless the engine was busy before.
+// for 20 seconds. An acknowledgment on an open connection is a response too; see
+// [Engine.CheckConnections]. An engine that was busy before may only have a full queue,
+// so it is dead once a connection goes unacknowledged, or after five minutes without one.
 //
-// The pure function [healthState.next] makes these decisions; the rest of the package does I/O.
+// The pure methods of [healthState] make these decisions; the rest of the package does I/O.
 //
 // # Drivers
 //

@@ -59,6 +59,7 @@ type Engine struct {
 	changed     chan struct{} // for the reader of Changed; holds at most one value
 	probeNow    chan struct{} // signals Run to probe immediately
 	changeQueue changeQueue   // notifications for RunChanges to deliver
+	connections connections
 
 	mu              sync.Mutex
 	timing          Timing
@@ -88,8 +89,8 @@ type Status struct {
 
 	ProbeDuration time.Duration // duration of the last probe
 
-	// Blocked reports that the last probe timed out although the engine accepts connections. It is set after a single such probe,
-	// so Health may still be Healthy.
+	// Blocked reports that the last probe timed out although the engine accepts connections, or although only its full queue keeps it from
+	// that. It is set after a single such probe, so Health may still be Healthy.
 	Blocked bool
 
 	// ProbePermille is the share of Timing.Timeout that recent probes took, from 0 to 1000, averaged
@@ -270,6 +271,9 @@ func (e *Engine) Run(ctx context.Context) error {
 	var sampler sync.WaitGroup
 	defer sampler.Wait()
 	sampler.Go(func() { e.sampleProcesses(ctx) })
+
+	defer e.connections.readers.Wait()
+	defer e.connections.release()
 	for {
 		e.probe(ctx)
 		e.mu.Lock()
@@ -290,9 +294,14 @@ func (e *Engine) Run(ctx context.Context) error {
 // observe feeds an observation to the state machine and publishes any change. Do not report a connection that the caller canceled,
 // because it says nothing about the engine.
 func (e *Engine) observe(saw evidence, why string) {
+	e.update(func(m healthState) healthState { return m.next(saw, why, e.now(), e.timing) })
+}
+
+// update replaces the state with the result of next, which runs under e.mu, and publishes any change.
+func (e *Engine) update(next func(healthState) healthState) {
 	e.mu.Lock()
 	before := e.state
-	e.state = before.next(saw, why, e.now(), e.timing)
+	e.state = next(before)
 	after := e.state
 	e.mu.Unlock()
 

@@ -21,7 +21,8 @@ const (
 	sawGoodProbe                  // the engine responded as expected
 	sawBadProbe                   // an unexpected response, or a closed connection
 	sawLateProbe                  // a timeout, although the engine accepts connections
-	sawSilence                    // a probe could not connect, and was not refused either
+	sawSilence                    // a probe's connection was neither accepted nor refused in time
+	sawNoRoute                    // a probe had no address or no route to connect to
 )
 
 // healthState is the state machine of an engine's health. It is immutable: next returns the following state.
@@ -30,7 +31,9 @@ type healthState struct {
 	since    time.Time // when health last changed
 	busy     bool      // the last probe timed out; the engine may otherwise be fine
 	blocked  bool      // it has been busy since its last good probe, or may have been before the first
-	silent   time.Time // since when no connection has been accepted or refused; zero if one has
+	silent   time.Time // since when the machine has shown no sign of life; zero if it has accepted or refused the last connection
+	ignores  bool      // the last probe's connection timed out, as it also would if the engine's queue were full
+	watched  time.Time // when a connection was last found open during the silence
 	failing  time.Time // since when every probe has got a wrong response or a closed connection; zero if the last has not
 	died     time.Time // when a healthy engine last began to refuse connections
 	accepted time.Time // when the engine last accepted a connection
@@ -49,6 +52,12 @@ const refusalsUntilDead = 2
 // longer. It exceeds the default hold, because one agent's view is weaker evidence than that of the whole cluster.
 const silenceUntilDead = 20 * time.Second
 
+// blockedUntilDead replaces silenceUntilDead for an engine that may only be blocked, while no connection is open to tell.
+const blockedUntilDead = 5 * time.Minute
+
+// acknowledgedWithin is how long a machine that is there may take to acknowledge something. It allows for a lost keepalive.
+const acknowledgedWithin = 5 * time.Second
+
 // NotProbed is Status.Err until the first probe has finished.
 const NotProbed = "not probed yet"
 
@@ -59,9 +68,13 @@ func newHealthState(now time.Time) healthState {
 
 // next returns the state after an observation. The package comment has the state diagram.
 func (m healthState) next(saw evidence, err string, now time.Time, t Timing) healthState {
-	if m.silent = cmp.Or(m.silent, now); saw != sawSilence {
+	m.ignores = saw == sawSilence
+	if saw == sawSilence || saw == sawNoRoute {
+		m.silent = cmp.Or(m.silent, now)
+	} else {
 		m.silent = time.Time{}
 	}
+
 	if saw == sawBadProbe {
 		m.failing = cmp.Or(m.failing, now)
 	} else if saw != sawConnection {
@@ -92,17 +105,51 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 			m = m.withHealth(peer.Unhealthy, now)
 		}
 		m.probed = true
-	case sawBadProbe, sawLateProbe, sawSilence:
-		m.passes, m.err, m.probed, m.busy = 0, err, true, saw == sawLateProbe
+	case sawBadProbe, sawLateProbe, sawSilence, sawNoRoute:
+		m.passes, m.err, m.probed = 0, err, true
 		m.fails = min(m.fails+1, t.FailThreshold)
 		if m.fails >= t.FailThreshold && m.health == peer.Healthy {
 			m = m.withHealth(peer.Unhealthy, now)
 		}
-		// An engine that computes for minutes also falls silent, once the probes have filled its queue of connections.
+
+		// An engine that computes for minutes also falls silent, once its queue of connections is full. It stays busy meanwhile, so that
+		// other nodes, which may have no connection to it, leave its users there.
+		m.busy = saw == sawLateProbe || m.busy && m.ignores
 		m.blocked = m.blocked || m.busy
-		if !m.blocked && m.longSilent(now, t) {
+
+		isUnwatched := now.Sub(m.silent) >= blockedUntilDead && now.Sub(m.watched) >= blockedUntilDead
+		if m.longSilent(now, t) && (!m.blocked || isUnwatched) {
 			m = m.withHealth(peer.Dead, now)
 		}
+	}
+	return m
+}
+
+// withContact returns the state after a check of the open connections.
+func (m healthState) withContact(c contact, now time.Time) healthState {
+	// The engine has accepted or refused a connection since the check began, which is better evidence.
+	if m.silent.IsZero() {
+		return m
+	}
+	if c.isOpen {
+		m.watched = now
+	}
+
+	isHeard := now.Sub(c.heard) < acknowledgedWithin
+	isOverdue := !c.awaiting.IsZero() && now.Sub(c.awaiting) >= acknowledgedWithin
+	switch {
+	case isHeard && m.ignores && c.heard.After(m.silent):
+		// The machine is there, so the engine's queue is full. Without an address or a route, new work must go elsewhere anyway.
+		m.silent = c.heard
+		m.blocked = true
+		m.busy = true
+		if m.health == peer.Dead {
+			m = m.withHealth(peer.Unhealthy, now)
+		}
+	case isOverdue && !isHeard:
+		// A full queue does not explain this, so the engine is dead if the silence lasts.
+		m.blocked = false
+		m.busy = false
 	}
 	return m
 }
@@ -177,7 +224,10 @@ func (e *Engine) probe(ctx context.Context) {
 	e.mu.Unlock()
 
 	start := e.now()
-	err := e.probeHealth(ctx, timing.Timeout)
+	conn := new(probeConn)
+	err := e.probeHealth(context.WithValue(ctx, probeConnKey{}, conn), timing.Timeout)
+	e.connections.finishProbe(conn, errors.Is(err, errProbeTimeout))
+
 	// Qlik Sense's proxy passes the probe even if the engine is down, so the engine's load report must succeed too.
 	behindProxy := e.driverName() == DriverQlikSense
 	if err == nil && behindProxy {
@@ -197,13 +247,16 @@ func (e *Engine) probe(ctx context.Context) {
 		switch late, accepts := errors.Is(err, errProbeTimeout), e.acceptsConnections(start); {
 		case late && accepts:
 			saw = sawLateProbe
-		case late, !accepts && egress.Unreachable(err):
+		case late:
 			saw = sawSilence
+		case !accepts && egress.Unreachable(err):
+			saw = sawNoRoute
 		}
 		e.observe(saw, err.Error())
 		return
 	}
 	e.observe(sawGoodProbe, "")
+	e.connections.release()
 	if !behindProxy {
 		_ = e.refreshReport(ctx, timing.Timeout) // The error is ignored, because only Qlik Sense's report affects health.
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // Each script is a sequence of observations: G is a good probe, B a bad probe, R a refused connection and C an accepted one. L is a
-// late probe, and S a silent one.
+// late probe, S a silent one, and N one without a route. A check finds a connection acknowledged (A), unacknowledged (U), or only open (O).
 func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
 	timing := DefaultTiming() // Three bad probes make an engine unhealthy, and two good ones make it healthy.
 	tests := map[string]struct {
@@ -55,6 +55,16 @@ func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
 		"silent from the start":         {strings.Repeat("S", 60), peer.Unhealthy},
 		"silence must last":             {"G" + strings.Repeat("SSSSSSSSSSSSC", 2), peer.Unhealthy},
 		"a busy one may fall silent":    {"GL" + strings.Repeat("S", 60), peer.Unhealthy},
+		"but not for five minutes":      {"GL" + strings.Repeat("S", 301), peer.Dead},
+		"nor may one from the start":    {strings.Repeat("S", 301), peer.Dead},
+		"unless a connection is open":   {"GL" + strings.Repeat("SO", 300), peer.Unhealthy},
+		"or has been recently":          {"GLS" + strings.Repeat("OS", 100) + strings.Repeat("S", 298), peer.Unhealthy},
+		"acknowledgments keep it":       {"G" + strings.Repeat("SA", 300), peer.Unhealthy},
+		"and revive it":                 {"G" + strings.Repeat("S", 21) + "A", peer.Unhealthy},
+		"but not without an address":    {"G" + strings.Repeat("NA", 11), peer.Dead},
+		"nor if it refuses":             {"GRRA", peer.Dead},
+		"a busy one goes quiet briefly": {"GL" + strings.Repeat("SU", 8) + strings.Repeat("AS", 30), peer.Unhealthy},
+		"a busy one loses its machine":  {"GL" + strings.Repeat("SU", 11), peer.Dead},
 		"connections prove no health":   {"GBBBCCCCC", peer.Unhealthy},
 	}
 	for name, tc := range tests {
@@ -64,8 +74,16 @@ func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
 			for i, c := range tc.script {
 				now = now.Add(time.Second)
 				before := m.health
-				saw := map[rune]evidence{'G': sawGoodProbe, 'B': sawBadProbe, 'R': sawRefusal, 'C': sawConnection, 'L': sawLateProbe, 'S': sawSilence}[c]
-				m = m.next(saw, string(c), now, timing)
+				saw, isDial := map[rune]evidence{
+					'G': sawGoodProbe, 'B': sawBadProbe, 'R': sawRefusal, 'C': sawConnection, 'L': sawLateProbe, 'S': sawSilence, 'N': sawNoRoute,
+				}[c]
+				if isDial {
+					m = m.next(saw, string(c), now, timing)
+				} else {
+					m = m.withContact(map[rune]contact{
+						'A': {isOpen: true, heard: now}, 'U': {isOpen: true, awaiting: now.Add(-acknowledgedWithin)}, 'O': {isOpen: true},
+					}[c], now)
+				}
 				if changed := m.health != before; changed != m.since.Equal(now) {
 					t.Errorf("step %d at %v: the health changed: %t, and since is %v; want it to move only with a change",
 						i, now, changed, m.since)

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/transport"
 )
 
 // Engines that support only HTTP/2, such as gRPC servers, use the schemes h2c and h2. Dialing one returns an in-memory connection
@@ -41,8 +42,21 @@ type link struct {
 
 	cc *http.ClientConn // Only the serve goroutine changes it.
 
-	mu   sync.Mutex
-	busy bool // a request is in progress
+	mu     sync.Mutex
+	busy   bool             // a request is in progress
+	socket transport.Socket // of cc
+}
+
+// Acks implements transport.Socket.
+func (l *link) Acks() transport.Acks { return l.currentSocket().Acks() }
+
+// SendKeepAlives implements transport.Socket.
+func (l *link) SendKeepAlives() { l.currentSocket().SendKeepAlives() }
+
+func (l *link) currentSocket() transport.Socket {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.socket
 }
 
 // overHTTP2 returns a connection whose requests are sent to the engine by HTTP/2.
@@ -82,6 +96,11 @@ func (l *link) dial(ctx context.Context) error {
 		return fmt.Errorf("speak HTTP/2 with engine %s: %w", e.cfg.Name, err)
 	}
 	l.cc = cc
+
+	l.mu.Lock()
+	l.socket = transport.SocketOf(conn)
+	l.mu.Unlock()
+
 	cc.SetStateHook(func(cc *http.ClientConn) {
 		closed := cc.Err() != nil
 		l.mu.Lock()

@@ -165,6 +165,17 @@ func (c *conn) Delivers() bool {
 	return !ended && !out.cut && !in.cut
 }
 
+// Acknowledged reports whether the connection is open, and for how long a cut has kept acknowledgments away. See transport.Acks.
+func (c *conn) Acknowledged() (isOpen bool, unansweredFor time.Duration) {
+	l := c.link
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.cutAt.IsZero() {
+		unansweredFor = time.Since(l.cutAt)
+	}
+	return !c.closed && !c.killed && !l.dirs[1-c.side].reset, unansweredFor
+}
+
 // LocalAddr implements net.Conn.
 func (c *conn) LocalAddr() net.Addr { return c.local }
 

@@ -34,11 +34,12 @@ type Host struct {
 	sentBytes, sentSegments atomic.Int64 // see Traffic
 
 	// Guarded by net.mu.
-	ip        netip.Addr
-	isolated  bool
-	tcp       map[netip.AddrPort]*listener // the zero address is the wildcard
-	unix      map[string]*listener
-	ephemeral uint16
+	ip         netip.Addr
+	isolated   bool
+	isUnlisted bool                         // its name does not resolve
+	tcp        map[netip.AddrPort]*listener // the zero address is the wildcard
+	unix       map[string]*listener
+	ephemeral  uint16
 }
 
 // Name returns the name with which the host was added.
@@ -63,6 +64,13 @@ func (h *Host) SetIP(ip string) {
 	}
 	h.ip = addr
 	h.net.routes[addr] = h
+}
+
+// Unlist makes the host's name stop resolving.
+func (h *Host) Unlist() {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	h.isUnlisted = true
 }
 
 // Listen implements transport.Network. A TCP address is "IP:port" with an address
@@ -170,7 +178,7 @@ func (h *Host) resolve(host string) (netip.Addr, error) {
 	if host == "localhost" {
 		return loopback4, nil
 	}
-	if known := h.net.hosts[host]; known != nil {
+	if known := h.net.hosts[host]; known != nil && !known.isUnlisted {
 		return known.ip, nil
 	}
 	return netip.Addr{}, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}

@@ -19,6 +19,8 @@ type link struct {
 	cond *sync.Cond
 	ends [2]*conn
 	dirs [2]direction // dirs[i] carries what ends[i] writes
+
+	cutAt time.Time // since when a direction has been cut; zero if neither is
 }
 
 // direction is one way through a link.
@@ -54,6 +56,12 @@ func newLink(n *Net, hosts [2]*Host, addrs [2]net.Addr, network string) *link {
 func (l *link) set(faults [2]condition) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if isCut := faults[0].cut || faults[1].cut; !isCut {
+		l.cutAt = time.Time{}
+	} else if l.cutAt.IsZero() {
+		l.cutAt = time.Now()
+	}
+
 	for i, c := range faults {
 		l.dirs[i].condition = c
 		l.deliver(i)

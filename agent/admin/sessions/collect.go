@@ -148,7 +148,10 @@ func (h *handlers) queryNodes(c *rest.Call, v fsm.View, a *sessionResults, q ses
 		if left := a.add(q, node, part, rows, err); len(a.nodes)-left == (9*len(a.nodes)+9)/10 {
 			time.AfterFunc(max(time.Since(began), minStragglerWait), giveUp)
 		}
-		if q.only != "" && slices.ContainsFunc(part.Items, func(s api.Session) bool { return s.ID == q.only }) {
+
+		// A session of a shared engine may have connections at further nodes.
+		isWhole := func(s api.Session) bool { return s.ID == q.only && !s.Shared }
+		if q.only != "" && slices.ContainsFunc(part.Items, isWhole) {
 			giveUp()
 		}
 	})

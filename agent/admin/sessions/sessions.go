@@ -145,8 +145,12 @@ func (h *handlers) showSession(c *rest.Call, v fsm.View) (api.Session, error) {
 func (h *handlers) sessionIn(c *rest.Call, v fsm.View, id string) (api.Session, error) {
 	q := sessionQuery{only: id, FindRequest: rest.FindRequest{PageRequest: rest.PageRequest{Limit: 1, After: id}}}
 	nodes := h.Overview.State(v).SessionNodes()
+	if v.SharedServers() > 0 { // Each route may have a row of the session.
+		q.Limit = max(len(nodes), 1)
+	}
+
 	search := [][]peer.ID{nodes}
-	if cached, ok := h.sessions.Lookup(hasID(id)); ok && slices.Contains(nodes, cached.Node.ID) {
+	if cached, ok := h.sessions.Lookup(hasID(id)); ok && !cached.Shared && slices.Contains(nodes, cached.Node.ID) {
 		search = [][]peer.ID{{cached.Node.ID}, nodes}
 	}
 	var missing []api.Ref

@@ -132,52 +132,6 @@ func (o *Owner) interrupt(open []cut) {
 	}
 }
 
-// Remote is an Engine that may run on another machine.
-type Remote interface {
-	// Silent reports whether connections to the engine are neither accepted nor refused.
-	Silent() bool
-	// Responds reports whether the engine's machine has accepted or refused the last connection.
-	Responds() bool
-}
-
-// Responds reports whether the engine's machine has accepted or refused the last connection.
-func (e *LocalEngine) Responds() bool {
-	remote, canTell := e.Engine.(Remote)
-	return !canTell || remote.Responds()
-}
-
-// IsSilent reports whether the engine's machine has been unreachable for so long that it counts as gone.
-func (e *LocalEngine) IsSilent() bool {
-	remote, canTell := e.Engine.(Remote)
-	return canTell && remote.Silent()
-}
-
-// DropDead drops the sessions of engines that have been dead for engine.fail_after, whose users are now sent elsewhere.
-//
-// An engine that refuses connections may only have stopped listening, to let its users finish. Sessions that have something open there
-// therefore stay. If the process has exited, its machine closes those connections. On a silent engine, they end only if
-// hasAlternative says that their users can continue elsewhere.
-func (o *Owner) DropDead(hasAlternative func(*LocalEngine) bool) {
-	for _, e := range o.Engines() {
-		if f := o.dead(e); f == nil || f.DeadFor < o.cfg.Limits(e.Name()).FailAfter {
-			continue
-		}
-
-		endsConnections := e.IsSilent() && hasAlternative(e)
-		onlyThisRoute := o.routes().WorksElsewhere(e.Name(), o.cfg.Self)
-		switch {
-		case !onlyThisRoute:
-			o.disconnect(o.table.drop(e, ending.EngineDead, !endsConnections))
-			// Silence does not prove that the server has lost its sessions. If they stopped counting, a drain would finish without them.
-			if !e.IsSilent() || endsConnections {
-				o.expireDropped(e)
-			}
-		case endsConnections: // The sessions have not ended, so they stay listed here until they take another route.
-			o.EndConnections(ending.EngineDead, func(engine string, _ netip.Addr) bool { return engine == e.Name() })
-		}
-	}
-}
-
 // Evict drops the sessions of a removed engine, so that they can continue elsewhere, and ends their WebSockets and event streams.
 func (o *Owner) Evict(e *LocalEngine) { o.disconnect(o.table.drop(e, ending.EngineRemoved, false)) }
 

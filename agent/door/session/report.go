@@ -5,7 +5,9 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/door/ending"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
 )
 
 // Party says whose session or connection something is, and where it leads.
@@ -67,6 +69,8 @@ func (t *table) reportEnd(r *Session, why ending.Reason) {
 type Socket interface {
 	// End starts to close the WebSocket, and reports that. It does not block, and only its first call has an effect.
 	End(why ending.Reason)
+	// Upstream returns its connection toward the engine.
+	Upstream() transport.Socket
 }
 
 // CloseSockets starts closing the WebSockets.
@@ -99,7 +103,10 @@ func (r *Session) cuts(why ending.Reason) (all []cut) {
 func (r *Session) inUse() bool { return r != nil && (r.inFlight > 0 || r.former.inUse()) }
 
 // disconnect ends the WebSockets and event streams of the cuts.
-func (o *Owner) disconnect(all []cut) {
+func (o *Owner) disconnect(all []cut) { o.disconnectAmong(nil, all) }
+
+// disconnectAmong is like disconnect, but spares the event streams on other connections than those in only, unless that is nil.
+func (o *Owner) disconnectAmong(only upstream.Sockets, all []cut) {
 	byEngine := map[*LocalEngine]map[uint64]*cut{}
 	for i := range all {
 		c, e := &all[i], all[i].row.Engine
@@ -110,7 +117,7 @@ func (o *Owner) disconnect(all []cut) {
 		byEngine[e][c.Session.Tag()] = c
 	}
 	for e, cuts := range byEngine {
-		for _, tag := range e.Pool.End(func(session uint64, stream bool) bool { return stream && cuts[session] != nil }) {
+		for _, tag := range e.Pool.EndAmong(only, func(session uint64, stream bool) bool { return stream && cuts[session] != nil }) {
 			o.report(Ending{Party: cuts[tag].Party, What: EndedStream, Why: cuts[tag].why})
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
 )
 
 // Handle is the door's reference to an application server. It stays the same, and so keeps its sessions and connections, for
@@ -44,6 +45,11 @@ func (h *Handle) Silent() bool { return h.current.Load().Silent() }
 
 // Responds implements session.Remote.
 func (h *Handle) Responds() bool { return h.current.Load().Responds() }
+
+// CheckConnections implements session.Remote.
+func (h *Handle) CheckConnections(open []transport.Socket) map[transport.Socket]bool {
+	return h.current.Load().CheckConnections(open)
+}
 
 // Starting implements session.Starter.
 func (h *Handle) Starting() bool { return h.current.Load().Status().Err == engine.NotProbed }

@@ -61,6 +61,11 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 	p.ends[atClient] = end{p: p, fd: int32(a), from: &t.up}
 	p.ends[atServer] = end{p: p, fd: int32(b), from: &t.down}
 	t.up.out, t.down.out = &p.ends[atServer], &p.ends[atClient]
+
+	t.mu.Lock()
+	t.server = p
+	t.mu.Unlock()
+
 	lp.arrive(arrival{p, [2][]byte{cfg.ClientBuffered, cfg.ServerBuffered}})
 	return true
 }

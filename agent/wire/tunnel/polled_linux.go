@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/transport"
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
@@ -23,11 +24,30 @@ type polledTunnel struct {
 	t       *Tunnel
 	loop    *loop
 	slot    int32
-	nudged  bool // under loop.mu
-	gone    bool
+	nudged  bool          // under loop.mu
+	gone    bool          // only the loop changes it, under t.mu
 	timeout time.Duration // how long buffered output may make no progress
 	ends    [2]end
 	wrapper io.Closer // wrapper of the client's connection, if any, to close at the end
+}
+
+// Acks implements transport.Socket for the connection to the server.
+func (p *polledTunnel) Acks() transport.Acks {
+	p.t.mu.Lock()
+	defer p.t.mu.Unlock()
+	if p.gone { // The descriptor's number may belong to another file.
+		return transport.Acks{}
+	}
+	return transport.AcksOf(int(p.ends[atServer].fd))
+}
+
+// SendKeepAlives implements transport.Socket for the connection to the server.
+func (p *polledTunnel) SendKeepAlives() {
+	p.t.mu.Lock()
+	defer p.t.mu.Unlock()
+	if !p.gone {
+		transport.SendKeepAlivesOn(int(p.ends[atServer].fd))
+	}
 }
 
 // end is one connection of a polled tunnel. It is the source of one lane and the destination of the other.
@@ -274,7 +294,10 @@ func (p *polledTunnel) interest() {
 
 // finish ends the tunnel.
 func (p *polledTunnel) finish(err error) {
+	p.t.mu.Lock()
 	p.gone = true
+	p.t.mu.Unlock()
+
 	p.loop.vacate(p.slot)
 	for i := range p.ends {
 		_ = unix.Close(int(p.ends[i].fd)) // There is no one to report an error to.

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ushercluster/usher/transport"
 )
 
 // Errors that end a tunnel, told apart with errors.Is. A *FrameError means that an
@@ -86,6 +88,15 @@ type Tunnel struct {
 	mu       sync.Mutex
 	shutdown *closing // arguments of the first call of Shutdown
 	wake     func()   // triggers a call of step; nil until begin
+
+	server transport.Socket // guarded by mu
+}
+
+// Server returns the connection to the server. An event loop may have taken over its descriptor, and closed Config.Server.
+func (t *Tunnel) Server() transport.Socket {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.server
 }
 
 type closing struct {
@@ -95,6 +106,7 @@ type closing struct {
 
 func newTunnel(cfg *Config, now func() time.Time) *Tunnel {
 	t := &Tunnel{now: now, end: cfg.End, observer: cfg.Observer, resumable: cfg.Resumable, lifecycle: newLifecycle(cfg)}
+	t.server = transport.SocketOf(cfg.Server)
 	t.up = lane{t: t, fromClient: true}
 	t.down = lane{t: t}
 	_, _ = rand.Read(t.marker[:]) // never fails

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"sync/atomic"
 	"time"
+
+	"github.com/ushercluster/usher/transport"
 )
 
 // silence tracks how long a destination has been unresponsive. Its times are Unix nanoseconds on the pool's clock.
@@ -58,6 +60,24 @@ type Outage struct {
 	// Request.Hold, if the destination has sent nothing since the exchange began. An exchange that began earlier may be a long poll,
 	// whose response would be lost.
 	Detour bool
+
+	Only Sockets // if not nil, exchanges on other connections continue
+}
+
+// Sockets is a set of connections.
+type Sockets = map[transport.Socket]bool
+
+// isAmong reports whether the connection is in a set, or the set is nil.
+func (c *conn) isAmong(s Sockets) bool { return s == nil || s[transport.SocketOf(c.nc)] }
+
+// Sockets returns the pool's connections, including the idle ones.
+func (p *Pool) Sockets() (all []transport.Socket) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.live {
+		all = append(all, transport.SocketOf(c.nc))
+	}
+	return all
 }
 
 // CutSilent handles a destination that hangs with its connections still open. It closes idle connections, aborts dials, and aborts the
@@ -76,6 +96,10 @@ func (p *Pool) CutSilent(o Outage) {
 	busy := p.busyLocked()
 	p.mu.Unlock()
 	for _, c := range busy {
+		if !c.isAmong(o.Only) {
+			continue
+		}
+
 		overdue := time.Duration(c.hold.Load()) <= o.For
 		detour := o.Detour && c.heardBefore.Load() == p.silence.heard.Load()
 		if (overdue || detour) && c.endWait(cut) || overdue && o.Begun {
@@ -202,9 +226,18 @@ const (
 //
 // End returns the session of each exchange that this call has aborted.
 func (p *Pool) End(pick func(session uint64, stream bool) bool) (ended []uint64) {
+	return p.EndAmong(nil, pick)
+}
+
+// EndAmong is like End, but spares the exchanges on other connections than those in only, unless that is nil.
+func (p *Pool) EndAmong(only Sockets, pick func(session uint64, stream bool) bool) (ended []uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c := range p.live {
+		if !c.isAmong(only) {
+			continue
+		}
+
 		s, stream := c.session.Load(), c.stream.Load()
 		if (s != 0 || stream) && pick(s, stream) || c.downloadUntil.Load() != 0 && pick(s, true) && c.graceIsOver(p.cfg.Now()) {
 			if !c.ended.Swap(true) {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
@@ -108,5 +109,45 @@ func TestDeliversAcceptsAFullReceiveWindow(t *testing.T) {
 
 	if !socketDelivers(raw) {
 		t.Error("Delivers = false for a peer whose window is full, want true")
+	}
+}
+
+func TestAcksShowWhetherTheKeepAlivesOfAQuietConnectionArrive(t *testing.T) {
+	testtier.Cluster(t, "waits two seconds for a keepalive")
+	ln, err := System{}.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	testkit.OK(t, err)
+	defer ln.Close()
+	raw, err := net.Dial("tcp", ln.Addr().String())
+	testkit.OK(t, err)
+	defer raw.Close()
+	there, err := ln.Accept()
+	testkit.OK(t, err)
+	defer there.Close()
+
+	socket := SocketOf(tls.Client(rawio.NewConn(raw), nil))
+	if got := socket.Acks(); !got.IsOpen || !got.IsKnown || got.IsAwaited {
+		t.Fatalf("Acks = %+v for a new connection, want it open, with nothing awaited", got)
+	}
+
+	// The peer drops all packets, because their TTL is too low. The usual keepalives are off, so only the new ones can be missed.
+	checkSocket(there, func(fd int) bool {
+		testkit.OK(t, unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MINTTL, 255))
+		return true
+	})
+	testkit.OK(t, raw.(*net.TCPConn).SetKeepAlivePeriod(time.Hour))
+	socket.SendKeepAlives()
+
+	// The kernel has no event for this. The limit only guards against a hang.
+	for limit := time.After(time.Minute); !socket.Acks().IsAwaited; {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-limit:
+			t.Fatal("no keepalive is awaited, want one that the peer has not acknowledged")
+		}
+	}
+
+	testkit.OK(t, raw.Close())
+	if got := socket.Acks(); got.IsOpen {
+		t.Errorf("Acks = %+v after Close, want it closed", got)
 	}
 }

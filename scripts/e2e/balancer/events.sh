@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # run.sh sets the variables
-# The part "events" of run.sh. The application pair has plain servers at 10.0.0.11 and 10.0.0.12, and single has one at 10.0.0.13.
+# The parts "events" and "silences" of run.sh. The application pair has plain servers at 10.0.0.11 and 10.0.0.12, which named reaches by
+# their names, and single has one at 10.0.0.13. The servers of busy are at 10.0.0.21 and 10.0.0.22.
 
 events() { "$work/frameworks/bin/python" "$here/events.py" "$1" "$work/counts" "${@:2}"; }
 
@@ -8,6 +9,10 @@ start_plain_servers() {
   for host in 11 12 13; do
     guest 3 ip address add "10.0.0.$host/24" dev eth0
     start_plain_server "$host"
+  done
+  for host in 21 22; do
+    guest 3 ip address add "10.0.0.$host/24" dev eth0
+    serve python /root/busy.py "10.0.0.$host"
   done
 }
 
@@ -75,4 +80,32 @@ run_events() {
   measure "$1" 'all health pages fail' pair fail_health 11 12 13
   measure "$1" 'one server is drained' pair set_state "$1" drain
   set_state "$1" ready
+}
+
+# freeze_and_switch_off HOST returns so that measure ends a minute after the loss of the machine.
+freeze_and_switch_off() {
+  guest 3 systemctl kill --signal STOP "plain-$1"
+  sleep 8
+  guest 3 ip address delete "10.0.0.$1/24" dev eth0
+  sleep 52
+}
+
+# lose_name NAME outlasts the time after which usher takes the server for dead.
+lose_name() {
+  local n
+  for n in 1 2; do guest "$n" sed -i "s/ $1\$/ lost-$1/" /etc/hosts; done
+  sleep 45
+  for n in 1 2; do guest "$n" sed -i "s/ lost-/ /" /etc/hosts; done
+}
+
+run_silences() {
+  measure "$1" 'one name stops resolving' named lose_name server-a
+
+  step "$1: one server computes"
+  expect "the users finish" events compute "$1" 'one server computes'
+  tail -n 1 "$work/counts"
+
+  measure "$1" 'one freezes and loses power' pair freeze_and_switch_off 11
+  guest 3 systemctl kill --signal CONT plain-11
+  guest 3 ip address add 10.0.0.11/24 dev eth0
 }

@@ -2,10 +2,11 @@
 # Checks the setup of docs/serve/from-nginx-or-haproxy.md on Debian machines with systemd: two nodes with keepalived, and servers on a third
 # machine. Two HAProxys are the control. It needs root, debootstrap, micromamba and a cgroup2 mount.
 #
-#   ./scripts/e2e/balancer/run.sh [power|events]    both by default; USHER_BINARY may name the binary
+#   ./scripts/e2e/balancer/run.sh [power|events|silences]    all by default; USHER_BINARY may name the binary
 #
 # power: the nodes lose power in turn, and every user of Shiny and Jupyter must return to their server and kernel.
 # events: nodes and servers stop, restart, fail and drain, and users must lose no more with usher than with HAProxy.
+# silences: servers accept no connection for different reasons, and only the one whose machine is gone may lose its connections.
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
@@ -53,6 +54,10 @@ set_up_usher() {
     --setting 'engine.health_probe=/health 200' --engine http://10.0.0.11 --engine http://10.0.0.12
   expect "the single one is added" guest 1 usher application add single --host single.example.com \
     --setting 'engine.health_probe=/health 200' --engine http://10.0.0.13
+  expect "the pair is added by name" guest 1 usher application add named --host named.example.com \
+    --setting 'engine.health_probe=/health 200' --engine http://server-a --engine http://server-b
+  expect "the servers with one thread are added" guest 1 usher application add busy --host busy.example.com \
+    --engine http://10.0.0.21 --engine http://10.0.0.22
   expect "a stopping door waits for keepalived" guest 1 usher setting set door.shutdown_delay 6s
 }
 
@@ -90,7 +95,7 @@ inside() {
   create_machines
   start_servers
   touch "$work/results"
-  [ $# != 0 ] || set -- events power
+  [ $# != 0 ] || set -- events silences power
 
   for balancer in usher haproxy; do
     "set_up_$balancer"
@@ -106,9 +111,11 @@ inside() {
 main() {
   work=$(mktemp -d)
   trap 'rm -rf --one-file-system "$work"' EXIT
-  make_image "$here/app.R" "$here/server.py"
+  make_image "$here/app.R" "$here/server.py" "$here/busy.py"
   cp docs/examples/keepalived.conf "$work/image/etc/keepalived"
   cp "$here/haproxy.cfg" "$work/image/etc/haproxy"
+  echo 'hosts: files' >"$work/image/etc/nsswitch.conf" # A missing name then fails as it does with a working name server.
+  printf '%s\n' '127.0.0.1 localhost' '10.0.0.11 server-a' '10.0.0.12 server-b' >"$work/image/etc/hosts"
   rm "$work"/image/etc/systemd/system/multi-user.target.wants/{haproxy,keepalived}.service
   unshare --net --mount "$self" --inside "$work" "$@"
 }
@@ -117,6 +124,6 @@ case ${1:-} in
   -h | --help) help ;;
   --boot) boot "$2" "$3" ;;
   --inside) work=$2 && inside "${@:3}" ;;
-  '' | power | events) main "$@" ;;
+  '' | power | events | silences) main "$@" ;;
   *) usage_error "there is no part $1" ;;
 esac

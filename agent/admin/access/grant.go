@@ -56,10 +56,17 @@ func showGrant(c *rest.Call, v fsm.View) (api.Grant, error) {
 	remove := &fsm.RemoveGrant{Name: out.Name}
 	without, err := v.Preview(remove)
 	if err == nil {
-		out.IfRemoved = Changes(v, without, out.Application)
+		out.IfRemoved = changesOf(c, v, without, out.Application)
 		out.Ends = c.Endings(remove)
 	}
 	return out, err
+}
+
+// changesOf is like Changes, and leaves the result in c.
+func changesOf(c *rest.Call, before, after fsm.View, application string) []api.AccessChange {
+	changes := Changes(before, after, application)
+	c.AccessChanges = map[string][]api.AccessChange{application: changes}
+	return changes
 }
 
 func grantIn(v fsm.View, name string) (api.Grant, error) {
@@ -98,7 +105,7 @@ func putGrant(c *rest.Call, in api.GrantSpec) (api.Grant, error) {
 	// If the preview fails, the state machine rejects the command too, or returns the result of a repeated request.
 	var changes []api.AccessChange
 	if after, err := before.Preview(put); err == nil {
-		changes = Changes(before, after, after.Grant(name).Application)
+		changes = changesOf(c, before, after, after.Grant(name).Application)
 	}
 	if _, err := c.ProposeWidening(put, grant.Openings(changes)); err != nil {
 		return api.Grant{}, err

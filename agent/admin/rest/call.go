@@ -46,6 +46,10 @@ type Call struct {
 	Stale     bool          // no quorum has confirmed View
 	Age       time.Duration // maximum age of the response's data
 	Condition Precondition
+
+	// AccessChanges holds the summaries of the request's command that its handler has computed, by application. One can take seconds, so
+	// the prediction of endings reuses them.
+	AccessChanges map[string][]api.AccessChange
 }
 
 // newCall starts a request; finish ends it.

@@ -26,7 +26,7 @@ type threat struct {
 
 // Endings implements rest.Config.Endings. It asks the nodes for their sessions only if the commands can end any.
 func (d Deps) Endings(c *rest.Call, before fsm.View, commands []fsm.Command) (out api.Endings) {
-	threats := d.threatsOf(before, commands, c.Now())
+	threats := d.threatsOf(c, before, commands)
 	if len(threats) == 0 {
 		return out
 	}
@@ -55,7 +55,7 @@ func countEndings(sum *api.Endings, threats []threat, sessions []api.Session) {
 }
 
 // threatsOf returns the ways in which the commands end open pages. It returns none if they will be rejected.
-func (d Deps) threatsOf(before fsm.View, commands []fsm.Command, now time.Time) (all []threat) {
+func (d Deps) threatsOf(c *rest.Call, before fsm.View, commands []fsm.Command) (all []threat) {
 	var after fsm.View
 	var err error
 	switch cmd := commands[0].(type) {
@@ -78,8 +78,14 @@ func (d Deps) threatsOf(before fsm.View, commands []fsm.Command, now time.Time) 
 	}
 	for _, a := range before.ApplicationsAndDefault() {
 		name := fsm.ApplicationName(a)
+		changes, isKnown := c.AccessChanges[name]
+		if !isKnown {
+			changes = access.Changes(before, after, name)
+		}
+
 		own := slices.Concat(
-			signOutThreats(before, after, a), engineThreats(after, a), accessThreats(before, after, name), d.lifeThreats(before, after, name, now),
+			signOutThreats(before, after, a), engineThreats(after, a),
+			accessThreats(before, after, name, changes), d.lifeThreats(before, after, name, c.Now()),
 		)
 		for _, t := range own {
 			all = append(all, threat{func(s api.Session) bool {
@@ -158,7 +164,7 @@ func (d Deps) lifeThreats(before, after fsm.View, application string, now time.T
 }
 
 // accessThreats covers the networks and grants of an application.
-func accessThreats(before, after fsm.View, application string) (all []threat) {
+func accessThreats(before, after fsm.View, application string, changes []api.AccessChange) (all []threat) {
 	a := before.Application(application)
 	old, next := before.For(a), after.For(after.Application(application))
 	if allowed := fsm.DoorAllowNetworks.In(next); len(allowed) > 0 && !slices.Equal(allowed, fsm.DoorAllowNetworks.In(old)) {
@@ -173,7 +179,7 @@ func accessThreats(before, after fsm.View, application string) (all []threat) {
 			all = append(all, refusalThreat(a, "", fsm.ToUser+u.Name))
 		}
 	}
-	for _, change := range access.Changes(before, after, application) {
+	for _, change := range changes {
 		for _, to := range change.Refuses {
 			all = append(all, refusalThreat(a, change.Document, to))
 		}

@@ -135,13 +135,6 @@ func (s *Server) spawn(do func()) {
 // Wait returns when all goroutines have ended, after Close.
 func (s *Server) Wait() { s.running.Wait() }
 
-// Clients returns the number of open connections.
-func (s *Server) Clients() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.clients)
-}
-
 func (s *Server) all() []*client {
 	s.mu.Lock()
 	defer s.mu.Unlock()

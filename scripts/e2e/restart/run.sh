@@ -10,14 +10,13 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/lib.sh"
 # shellcheck source=scripts/kit/debian.sh
 . "$(dirname "$0")/../../kit/debian.sh"
+# shellcheck source=scripts/kit/machines.sh
+. "$(dirname "$0")/../../kit/machines.sh"
 cd "$(dirname "$0")/../../.."
 
 release=57b2070 # 0.4.0, the last release whose agents cannot restart themselves
 
-guest() { nsenter --target "${init[$1]}" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "${@:2}"; }
 show_logs() { for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -n 10; done; tail -n 20 "$work/failures"; }
-says() { grep -q -- "$1" <<<"$(guest "${@:2}" 2>&1)"; }
-booted() { init[$1]=$(ps -o pid= --ppid "${outer[$1]}" | tr -d ' ') && [ "$(cat "/proc/${init[$1]}/comm")" = systemd ]; }
 pids() { guest "$1" systemctl show --value --property MainPID usher usher-apps | xargs; }
 active_nodes() { [ "$(guest 1 usher node list | grep -c 'alive  *active')" = 3 ]; }
 
@@ -63,19 +62,6 @@ make_image() {
   echo 'kinds: {script: {file: app.pl, command: "perl {file} {port}"}}' >"$root/etc/usher-apps.yaml"
   printf '#!/bin/sh\nsleep 30\n' | install /dev/stdin "$root/usr/local/bin/slow"
   truncate --size 0 "$root"/etc/{machine-id,resolv.conf}
-}
-
-power_on() {
-  mkdir -p "$cgroup/n$1-$((++boots))"
-  (
-    echo "$BASHPID" >"$cgroup/n$1-$boots/cgroup.procs"
-    exec unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child "$self" --boot "$work/n$1"
-  ) &
-  outer[$1]=$!
-  expect "n$1 boots" soon booted "$1"
-  ip link add "v$boots" up master br0 type veth peer name eth0 address "02:00:00:00:00:0$1" netns "${init[$1]}"
-  nsenter --target "${init[$1]}" --net sh -c "ip address add 10.0.0.$1/24 dev eth0 && ip link set eth0 up"
-  expect "systemd responds" soon guest "$1" systemctl is-active basic.target
 }
 
 create_cluster() {
@@ -282,7 +268,7 @@ main() {
 
 case ${1:-} in
   -h | --help) help ;;
-  --boot) hostname "${2##*/}" && boot_systemd "$2" --unit=multi-user.target ;;
+  --boot) hostname "n$3" && boot_systemd "$2/n$3" --unit=multi-user.target ;;
   --inside) work=$2 && inside ;;
   *) main "$@" ;;
 esac

@@ -10,16 +10,15 @@ import (
 type Acks struct {
 	IsOpen    bool
 	IsKnown   bool          // the fields below are valid, which they are only on Linux
-	Age       time.Duration // of the last acknowledgment
+	Age       time.Duration // of the last acknowledgment or data
 	IsAwaited bool          // data or a keepalive has not been acknowledged yet
 }
 
 // Socket is a connection whose acknowledgments can be observed. It is comparable, and safe for concurrent use.
 type Socket interface {
-	// Acks does not block.
-	Acks() Acks
-	// SendKeepAlives makes the kernel send a keepalive every two seconds on a quiet connection, without giving up on it sooner.
-	SendKeepAlives()
+	// Watch does not block. From its first call, the kernel sends a keepalive every two seconds while the connection is quiet, but does not
+	// give up on it sooner.
+	Watch() Acks
 }
 
 // SocketOf returns the socket of a connection, which may be wrapped as by TLS. The results for one connection are equal.
@@ -45,9 +44,7 @@ type memorySocket struct {
 	conn interface{ Acknowledged() (bool, time.Duration) }
 }
 
-func (s memorySocket) Acks() Acks {
+func (s memorySocket) Watch() Acks {
 	isOpen, age := s.conn.Acknowledged()
 	return Acks{IsOpen: isOpen, IsKnown: true, Age: age, IsAwaited: age > 0}
 }
-
-func (memorySocket) SendKeepAlives() {}

@@ -6,42 +6,37 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func (s connSocket) Acks() (a Acks) {
+// mostKeepAlives is the kernel's largest count of unanswered keepalives. At two seconds each, it lasts longer than Go's default of 150.
+const mostKeepAlives = 127
+
+func (s connSocket) Watch() (a Acks) {
 	checkSocket(s.conn, func(fd int) bool {
-		a = AcksOf(fd)
+		a = WatchDescriptor(fd)
 		return true
 	})
 	return a
 }
 
-func (s connSocket) SendKeepAlives() {
-	checkSocket(s.conn, func(fd int) bool {
-		SendKeepAlivesOn(fd)
-		return true
-	})
-}
+// WatchDescriptor implements Socket.Watch for a descriptor.
+func WatchDescriptor(fd int) Acks {
+	// Setting the idle time again would send further keepalives, and use up the count sooner. After an error, the usual ones continue.
+	count, _ := unix.GetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPCNT)
+	if count != mostKeepAlives && unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, mostKeepAlives) == nil {
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 2)
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 2)
+	}
 
-// AcksOf implements Socket.Acks for a descriptor.
-func AcksOf(fd int) Acks {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 	if err != nil {
 		return Acks{IsOpen: true}
 	}
 
-	// Probes counts keepalives, probes of a full window, and attempts to send data that a firewall or a missing route holds back.
+	// The data of a download acknowledges nothing new, and suppresses keepalives. Probes counts those, the probes of a full window, and
+	// the attempts to send data that a firewall or a missing route holds back.
 	return Acks{
 		IsOpen:    info.State != unix.BPF_TCP_CLOSE,
 		IsKnown:   true,
-		Age:       time.Duration(info.Last_ack_recv) * time.Millisecond,
+		Age:       time.Duration(min(info.Last_ack_recv, info.Last_data_recv)) * time.Millisecond,
 		IsAwaited: info.Unacked > 0 || info.Probes > 0,
-	}
-}
-
-// SendKeepAlivesOn implements Socket.SendKeepAlives for a descriptor. If it fails, the usual keepalives continue.
-func SendKeepAlivesOn(fd int) {
-	// The kernel's largest count comes first. It allows 256 seconds, and Go's default 150.
-	if unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, 127) == nil {
-		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 2)
-		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 2)
 	}
 }

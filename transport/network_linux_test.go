@@ -124,21 +124,20 @@ func TestAcksShowWhetherTheKeepAlivesOfAQuietConnectionArrive(t *testing.T) {
 	testkit.OK(t, err)
 	defer there.Close()
 
+	testkit.OK(t, raw.(*net.TCPConn).SetKeepAlivePeriod(time.Hour))
 	socket := SocketOf(tls.Client(rawio.NewConn(raw), nil))
-	if got := socket.Acks(); !got.IsOpen || !got.IsKnown || got.IsAwaited {
-		t.Fatalf("Acks = %+v for a new connection, want it open, with nothing awaited", got)
+	if got := socket.Watch(); !got.IsOpen || !got.IsKnown || got.IsAwaited {
+		t.Fatalf("Watch = %+v for a new connection, want it open, with nothing awaited", got)
 	}
 
-	// The peer drops all packets, because their TTL is too low. The usual keepalives are off, so only the new ones can be missed.
+	// The peer drops all packets, because their TTL is too low. The usual keepalives would come only after an hour.
 	checkSocket(there, func(fd int) bool {
 		testkit.OK(t, unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MINTTL, 255))
 		return true
 	})
-	testkit.OK(t, raw.(*net.TCPConn).SetKeepAlivePeriod(time.Hour))
-	socket.SendKeepAlives()
 
 	// The kernel has no event for this. The limit only guards against a hang.
-	for limit := time.After(time.Minute); !socket.Acks().IsAwaited; {
+	for limit := time.After(time.Minute); !socket.Watch().IsAwaited; {
 		select {
 		case <-time.After(10 * time.Millisecond):
 		case <-limit:
@@ -147,7 +146,7 @@ func TestAcksShowWhetherTheKeepAlivesOfAQuietConnectionArrive(t *testing.T) {
 	}
 
 	testkit.OK(t, raw.Close())
-	if got := socket.Acks(); got.IsOpen {
-		t.Errorf("Acks = %+v after Close, want it closed", got)
+	if got := socket.Watch(); got.IsOpen {
+		t.Errorf("Watch = %+v after Close, want it closed", got)
 	}
 }

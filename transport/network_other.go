@@ -11,8 +11,8 @@ func listenConfig() net.ListenConfig { return net.ListenConfig{} }
 
 func socketDelivers(net.Conn) bool { return false }
 
-// Acks reports only whether the connection has been closed on this side.
-func (s connSocket) Acks() Acks {
+// Watch reports only whether the connection has been closed on this side.
+func (s connSocket) Watch() Acks {
 	c, isSocket := s.conn.(syscall.Conn)
 	if !isSocket {
 		return Acks{}
@@ -20,5 +20,3 @@ func (s connSocket) Acks() Acks {
 	raw, err := c.SyscallConn()
 	return Acks{IsOpen: err == nil && raw.Control(func(uintptr) {}) == nil}
 }
-
-func (connSocket) SendKeepAlives() {}

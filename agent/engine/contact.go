@@ -13,36 +13,17 @@ import (
 
 // contact is what the open connections show about an engine's machine.
 type contact struct {
-	isOpen   bool      // there is a connection
-	heard    time.Time // the last acknowledgment on any of them; zero if that is unknown
-	awaiting time.Time // since when one has been waiting for an acknowledgment; zero if none is
-}
-
-// socketState is what earlier checks have found out about a connection.
-type socketState struct {
-	awaiting   time.Time // since when it has been waiting for an acknowledgment; zero if it is not
-	isHastened bool      // it sends frequent keepalives
-}
-
-// next returns the state after a check.
-func (s socketState) next(a transport.Acks, now time.Time) socketState {
-	wasAcknowledged := now.Add(-a.Age).After(s.awaiting)
-	switch {
-	case !a.IsAwaited:
-		s.awaiting = time.Time{}
-	case wasAcknowledged: // The kernel does not tell when the wait began, so it counts from the first check that finds it.
-		s.awaiting = now
-	}
-	return s
+	isOpen  bool          // there is a connection
+	heard   time.Time     // the last acknowledgment on any of them; zero if that is unknown
+	awaited time.Duration // the longest time for which one has been waiting for an acknowledgment
 }
 
 // connections observes the open connections of an engine. It is safe for concurrent use.
 type connections struct {
-	mu     sync.Mutex
-	states map[transport.Socket]socketState
-	kept   net.Conn // of a probe that has timed out; may be nil
-
-	readers sync.WaitGroup // of kept
+	mu       sync.Mutex
+	awaiting map[transport.Socket]time.Time // since when each has been waiting for an acknowledgment
+	kept     net.Conn                       // of a probe that has timed out; may be nil
+	readers  sync.WaitGroup                 // of kept
 }
 
 // CheckConnections updates the health of an engine that accepts no connection from those that are open. The caller passes all that it
@@ -61,40 +42,30 @@ func (c *connections) check(open []transport.Socket, now time.Time) (found conta
 		open = append(open, transport.SocketOf(c.kept))
 	}
 
-	states := make(map[transport.Socket]socketState, len(open))
+	awaiting := map[transport.Socket]time.Time{}
 	lost = map[transport.Socket]bool{}
-	var latest transport.Socket
 	for _, socket := range open {
-		acks := socket.Acks()
+		acks := socket.Watch()
+		heard := now.Add(-acks.Age)
 		found.isOpen = found.isOpen || acks.IsOpen
-		if !acks.IsOpen || !acks.IsKnown {
-			continue
-		}
-
-		state := c.states[socket].next(acks, now)
-		states[socket] = state
-		if heard := now.Add(-acks.Age); heard.After(found.heard) {
+		if acks.IsOpen && acks.IsKnown && heard.After(found.heard) {
 			found.heard = heard
-			latest = socket
 		}
-		if state.awaiting.IsZero() {
+		if !acks.IsOpen || !acks.IsAwaited {
 			continue
 		}
 
-		lost[socket] = now.Sub(state.awaiting) >= silenceUntilDead
-		if found.awaiting.IsZero() || state.awaiting.Before(found.awaiting) {
-			found.awaiting = state.awaiting
+		// The kernel does not tell when a wait began, so it counts from the first check after the last acknowledgment.
+		since := c.awaiting[socket]
+		if heard.After(since) {
+			since = now
 		}
+		awaiting[socket] = since
+		lost[socket] = now.Sub(since) >= silenceUntilDead
+		found.awaited = max(found.awaited, now.Sub(since))
 	}
 
-	// The usual keepalives are too rare to show in time that the machine is there. One connection is enough for that.
-	if state, exists := states[latest]; exists && !state.isHastened {
-		latest.SendKeepAlives()
-		state.isHastened = true
-		states[latest] = state
-	}
-
-	c.states = states
+	c.awaiting = awaiting
 	return found, lost
 }
 
@@ -102,7 +73,7 @@ func (c *connections) check(open []transport.Socket, now time.Time) (found conta
 func (c *connections) release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.states = nil
+	c.awaiting = nil
 	if c.kept != nil {
 		_ = c.kept.Close()
 	}
@@ -152,7 +123,7 @@ func (c *connections) finishProbe(p *probeConn, isLate bool) {
 		return
 	}
 
-	_ = p.Close() // A goroutine of the probe that closes it later must not interrupt keep.
+	_ = p.Close() // A goroutine of the probe that closes it later must not interrupt keep. One that still reads ends with release.
 	if isLate {
 		c.keep(p.Conn)
 	} else {

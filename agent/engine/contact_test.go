@@ -13,13 +13,9 @@ import (
 )
 
 // scriptedSocket returns the acknowledgments that a test has set.
-type scriptedSocket struct {
-	acks     transport.Acks
-	hastened int
-}
+type scriptedSocket struct{ acks transport.Acks }
 
-func (s *scriptedSocket) Acks() transport.Acks { return s.acks }
-func (s *scriptedSocket) SendKeepAlives()      { s.hastened++ }
+func (s *scriptedSocket) Watch() transport.Acks { return s.acks }
 
 func TestConnectionIsLostOnlyAfterTwentySecondsWithoutAnAcknowledgment(t *testing.T) {
 	awaited := func(age time.Duration) transport.Acks {
@@ -53,10 +49,30 @@ func TestConnectionIsLostOnlyAfterTwentySecondsWithoutAnAcknowledgment(t *testin
 					t.Fatalf("after %v, lost is %t and open is %t, want %t and true", passed, lost[socket], found.isOpen, want)
 				}
 			}
-			if socket.acks.IsKnown != (socket.hastened == 1) {
-				t.Errorf("keepalives were requested %d times, want once if the system can tell", socket.hastened)
-			}
 		})
+	}
+}
+
+// Other nodes send their users to a route that reports the server as busy.
+func TestSilentEngineStaysBusyOnlyWhileAConnectionShowsItsMachine(t *testing.T) {
+	now := time.Unix(1e6, 0)
+	for name, tt := range map[string]struct {
+		contact contact
+		want    bool
+	}{
+		"acknowledged":           {contact{isOpen: true, heard: now}, true},
+		"briefly unacknowledged": {contact{isOpen: true, heard: now.Add(-time.Minute), awaited: time.Second}, true},
+		"long unacknowledged":    {contact{isOpen: true, heard: now.Add(-time.Minute), awaited: acknowledgedWithin}, false},
+		"the system cannot tell": {contact{isOpen: true}, false},
+		"no connection":          {contact{}, false},
+	} {
+		m := newHealthState(now)
+		for _, saw := range []evidence{sawGoodProbe, sawLateProbe, sawSilence} {
+			m = m.next(saw, "", now, DefaultTiming())
+		}
+		if got := m.withContact(tt.contact, now).busy; got != tt.want {
+			t.Errorf("%s: busy is %t, want %t", name, got, tt.want)
+		}
 	}
 }
 

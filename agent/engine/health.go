@@ -112,8 +112,8 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 			m = m.withHealth(peer.Unhealthy, now)
 		}
 
-		// An engine that computes for minutes also falls silent, once its queue of connections is full. It stays busy meanwhile, so that
-		// other nodes, which may have no connection to it, leave its users there.
+		// An engine that computes for minutes also falls silent, once its queue of connections is full. It stays busy until withContact
+		// doubts that, so that other nodes, which may have no connection to it, leave its users there.
 		m.busy = saw == sawLateProbe || m.busy && m.ignores
 		m.blocked = m.blocked || m.busy
 
@@ -136,7 +136,6 @@ func (m healthState) withContact(c contact, now time.Time) healthState {
 	}
 
 	isHeard := now.Sub(c.heard) < acknowledgedWithin
-	isOverdue := !c.awaiting.IsZero() && now.Sub(c.awaiting) >= acknowledgedWithin
 	switch {
 	case isHeard && m.ignores && c.heard.After(m.silent):
 		// The machine is there, so the engine's queue is full. Without an address or a route, new work must go elsewhere anyway.
@@ -146,9 +145,12 @@ func (m healthState) withContact(c contact, now time.Time) healthState {
 		if m.health == peer.Dead {
 			m = m.withHealth(peer.Unhealthy, now)
 		}
-	case isOverdue && !isHeard:
+	case !isHeard && c.awaited >= acknowledgedWithin:
 		// A full queue does not explain this, so the engine is dead if the silence lasts.
 		m.blocked = false
+		m.busy = false
+	case c.heard.IsZero():
+		// This node cannot tell, so it must not overrule one whose connections have gone unacknowledged.
 		m.busy = false
 	}
 	return m

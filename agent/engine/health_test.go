@@ -81,7 +81,7 @@ func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
 					m = m.next(saw, string(c), now, timing)
 				} else {
 					m = m.withContact(map[rune]contact{
-						'A': {isOpen: true, heard: now}, 'U': {isOpen: true, awaiting: now.Add(-acknowledgedWithin)}, 'O': {isOpen: true},
+						'A': {isOpen: true, heard: now}, 'U': {isOpen: true, awaited: acknowledgedWithin}, 'O': {isOpen: true},
 					}[c], now)
 				}
 				if changed := m.health != before; changed != m.since.Equal(now) {

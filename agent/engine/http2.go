@@ -47,16 +47,11 @@ type link struct {
 	socket transport.Socket // of cc
 }
 
-// Acks implements transport.Socket.
-func (l *link) Acks() transport.Acks { return l.currentSocket().Acks() }
-
-// SendKeepAlives implements transport.Socket.
-func (l *link) SendKeepAlives() { l.currentSocket().SendKeepAlives() }
-
-func (l *link) currentSocket() transport.Socket {
+// Watch implements transport.Socket.
+func (l *link) Watch() transport.Acks {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.socket
+	return l.socket.Watch()
 }
 
 // overHTTP2 returns a connection whose requests are sent to the engine by HTTP/2.

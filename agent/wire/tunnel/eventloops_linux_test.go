@@ -207,14 +207,14 @@ func option(t *testing.T, nc net.Conn, level, name int) int {
 
 func TestTunnelShowsTheAcknowledgmentsOfItsServerUntilItEnds(t *testing.T) {
 	onSockets(t, Config{}, func(f *socketTunnel) {
-		if got := f.Server().Acks(); !got.IsOpen || !got.IsKnown {
-			f.Errorf("Acks = %+v for a running tunnel, want those of an open socket", got)
+		if got := f.Server().Watch(); !got.IsOpen || !got.IsKnown {
+			f.Errorf("Watch = %+v for a running tunnel, want those of an open socket", got)
 		}
 
 		f.group.Close()
 		f.ended()
-		if got := f.Server().Acks(); got.IsOpen {
-			f.Errorf("Acks = %+v after the tunnel's end, want it closed", got)
+		if got := f.Server().Watch(); got.IsOpen {
+			f.Errorf("Watch = %+v after the tunnel's end, want it closed", got)
 		}
 	})
 }

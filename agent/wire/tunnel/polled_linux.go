@@ -31,23 +31,14 @@ type polledTunnel struct {
 	wrapper io.Closer // wrapper of the client's connection, if any, to close at the end
 }
 
-// Acks implements transport.Socket for the connection to the server.
-func (p *polledTunnel) Acks() transport.Acks {
+// Watch implements transport.Socket for the connection to the server.
+func (p *polledTunnel) Watch() transport.Acks {
 	p.t.mu.Lock()
 	defer p.t.mu.Unlock()
 	if p.gone { // The descriptor's number may belong to another file.
 		return transport.Acks{}
 	}
-	return transport.AcksOf(int(p.ends[atServer].fd))
-}
-
-// SendKeepAlives implements transport.Socket for the connection to the server.
-func (p *polledTunnel) SendKeepAlives() {
-	p.t.mu.Lock()
-	defer p.t.mu.Unlock()
-	if !p.gone {
-		transport.SendKeepAlivesOn(int(p.ends[atServer].fd))
-	}
+	return transport.WatchDescriptor(int(p.ends[atServer].fd))
 }
 
 // end is one connection of a polled tunnel. It is the source of one lane and the destination of the other.

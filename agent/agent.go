@@ -120,7 +120,8 @@ type Agent struct {
 	ready    chan struct{}
 	stopping chan struct{} // closed when Run begins to stop
 
-	movingApps atomic.Bool // see MovesApps
+	failed     atomic.Bool // Run is stopping because of an error
+	movingApps atomic.Bool // see Saves
 }
 
 // listeners holds the listeners that serve users and operators.

@@ -164,7 +164,7 @@ func (a *Agent) openScheduler(r *running, changed <-chan struct{}) (err error) {
 		Rules: r.projection.TaskRules, Slots: a.runner.Slots, Programs: a.runner.Programs, StopTimeout: runStopTimeout,
 		Note: a.runner.Note, Stopping: a.stopping, Now: r.store.Now, Log: n.Log, Registerer: a.registry,
 		InEveryQuorum: r.store.InEveryQuorum, HasQuorum: func() bool { return r.store.Status().Quorum() },
-		Leaving: func() bool { return r.drain.restart.Leaving() },
+		Leaving: func() bool { return r.drain.restart.Leaving() }, HasFailed: a.failed.Load,
 	})
 	return err
 }

@@ -92,8 +92,12 @@ func (a *Agent) moveApps(r *running, limit time.Duration) {
 	}
 }
 
-// MovesApps reports whether a stopping agent is waiting for apps to save their data. That has its own time limit.
-func (a *Agent) MovesApps() bool { return a.movingApps.Load() }
+// Saves reports whether a stopping agent is waiting for apps to save their data, or for direct runs to publish their changes. Both have
+// their own time limits.
+func (a *Agent) Saves() bool {
+	r := a.running.Load()
+	return a.movingApps.Load() || r != nil && r.scheduler.Flushes()
+}
 
 // stopImmediately stops a node that can no longer write, or must not. It closes the cluster port and the door first, so that other
 // nodes notice immediately and users go elsewhere. Closing the rest may block for as long as the disk hangs.

@@ -142,6 +142,9 @@ func (w watchedFolder) flushDirect(ctx context.Context, made map[string]unpublis
 			break
 		}
 		if err := poll(ctx, ended); err != nil {
+			for _, path := range slices.Sorted(maps.Keys(awaited)) {
+				notes = append(notes, withoutEntries(fmt.Sprintf("%q is not published yet: %v", path, err)))
+			}
 			return notes, err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -105,7 +106,11 @@ type Config struct {
 	// Leaving reports whether the agent has decided to exit for a planned restart, so that no job may start. It may be nil.
 	Leaving func() bool
 
-	// StopTimeout limits how long a stopping worker waits for its jobs and their records; zero means DefaultStopTimeout.
+	// HasFailed reports whether the agent is stopping because of an error, and so cannot publish files anymore. It may be nil.
+	HasFailed func() bool
+
+	// StopTimeout limits how long a stopping worker waits for its jobs and their records, not counting the time in which
+	// Scheduler.Flushes is true; zero means DefaultStopTimeout.
 	StopTimeout time.Duration
 
 	Log        zerolog.Logger
@@ -121,6 +126,8 @@ type Scheduler struct {
 	cfg     Config
 	log     zerolog.Logger
 	metrics *metrics
+
+	flushing atomic.Int32 // see Flushes
 }
 
 // New checks the configuration and registers the metrics. It starts nothing.

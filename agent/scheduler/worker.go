@@ -62,26 +62,30 @@ func (w *worker) run(ctx context.Context) error {
 }
 
 // waitForJobs waits for the canceled jobs to return. After Config.StopTimeout it also cancels their attempts to record their
-// outcomes.
+// outcomes. That time begins again while a direct run publishes its changes.
 func (w *worker) waitForJobs(end context.CancelFunc) error {
 	all := make(chan struct{})
 	go func() {
 		w.running.Wait()
 		close(all)
 	}()
-	timer := time.NewTimer(w.cfg.StopTimeout)
-	defer timer.Stop()
-	select {
-	case <-all:
-		return nil
-	case <-timer.C:
+
+	for deadline := time.Now().Add(w.cfg.StopTimeout); time.Now().Before(deadline); {
+		select {
+		case <-all:
+			return nil
+		case <-time.After(min(time.Second, time.Until(deadline))):
+		}
+		if w.Flushes() {
+			deadline = time.Now().Add(w.cfg.StopTimeout)
+		}
 	}
+
 	end()
-	timer.Reset(time.Second)
 	select {
 	case <-all:
 		return nil
-	case <-timer.C:
+	case <-time.After(time.Second):
 		return fmt.Errorf("stop scheduler: %w within %s", ErrStuck, w.cfg.StopTimeout)
 	}
 }
@@ -323,7 +327,15 @@ func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, p
 		return j.work(ctx, endLease), false
 	}
 	j.Output, _ = files.(OutputStore)
-	out, published = j.publish(ctx, files, j.work(ctx, endLease), endLease)
+
+	flushing, release := j.flushContext(ctx)
+	defer release()
+	out, published = j.publish(flushing, files, j.work(ctx, endLease), endLease)
+	// The work of a direct run may have succeeded, but a canceled run must not start its dependents.
+	if j.Files.Direct && out.Err == nil && errors.Is(context.Cause(ctx), errCanceled) {
+		out.Err = errCanceled
+	}
+
 	if note := files.Close(errors.Is(context.Cause(ctx), errStopped)); note != "" {
 		out.Output = j.withNote(note, out.Output)
 	}

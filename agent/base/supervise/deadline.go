@@ -23,6 +23,13 @@ func (d *Deadline) Set(at time.Time) {
 	}
 }
 
+// At returns the present deadline.
+func (d *Deadline) At() time.Time {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.at
+}
+
 // Follow calls notify with the present deadline and with each later one. A nil Deadline reports the zero time, which means none.
 func (d *Deadline) Follow(notify func(time.Time)) {
 	if d == nil {

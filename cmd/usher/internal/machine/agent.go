@@ -266,7 +266,7 @@ func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOp
 			}
 			return err
 		case <-extend:
-			if a.MovesApps() {
+			if a.Saves() {
 				n.send("EXTEND_TIMEOUT_USEC=60000000")
 				stopDeadline = time.After(s.stopTimeout)
 			}

@@ -89,7 +89,7 @@ type RunningAgent interface {
 	Reload(ctx context.Context) (api.ConfigReload, error)
 	Ready() <-chan struct{}
 	Stopping() <-chan struct{}
-	MovesApps() bool
+	Saves() bool
 	ID() peer.ID
 	Addrs() agent.Addrs
 }

@@ -97,9 +97,9 @@ func TestServeStopsOnSignalAndLimitsTheWait(t *testing.T) {
 	}
 }
 
-func TestStopMayTakeLongerWhileAppsAreBeingMoved(t *testing.T) {
+func TestStopMayTakeLongerWhileTheAgentSavesWork(t *testing.T) {
 	a := &commandtest.Agent{Hang: true}
-	a.Moving.Store(true)
+	a.Saving.Store(true)
 	err := serveIn(t, a, func(f *commandtest.Fixture, _ chan struct{}) {
 		f.Signal <- syscall.SIGTERM
 		time.Sleep(5 * time.Minute)

@@ -105,7 +105,7 @@ type Agent struct {
 	ReadyChan    chan struct{}
 	StoppingChan chan struct{}
 	Reloads      atomic.Int64
-	Moving       atomic.Bool
+	Saving       atomic.Bool
 	Restarts     bool // Run returns at once, as for a planned restart
 	Hang         bool
 	Release      chan struct{} // closing it lets a hanging Run return
@@ -137,8 +137,8 @@ func (r *Agent) Ready() <-chan struct{} { return r.ReadyChan }
 // Stopping returns StoppingChan.
 func (r *Agent) Stopping() <-chan struct{} { return r.StoppingChan }
 
-// MovesApps returns Moving.
-func (r *Agent) MovesApps() bool { return r.Moving.Load() }
+// Saves returns Saving.
+func (r *Agent) Saves() bool { return r.Saving.Load() }
 
 // ID returns a fixed node ID.
 func (r *Agent) ID() peer.ID { return "aaaaaaaaaaaaaaaa" }

@@ -142,10 +142,19 @@ func (p *planner) nodesBehind() (out []peer.ID) {
 // withStuckNodes adds the nodes with a stuck replica to lack, unless no other node could run the task even with a free slot. The task may
 // read their outdated files without declaring it.
 func (p *planner) withStuckNodes(t *fsm.Task, need placement.TaskNeeds, lack []peer.ID) []peer.ID {
-	if p.Files == nil || len(p.Files.Stuck) == 0 || t.Action == fsm.ActionHTTP {
+	if p.Files == nil || t.Action == fsm.ActionHTTP {
 		return lack
 	}
-	need.Exclude = slices.Concat(lack, p.Files.Stuck)
+	return p.withAvoided(need, lack, p.Files.Stuck)
+}
+
+// withAvoided adds the nodes in avoid to lack, unless no other node meets need even with a free slot.
+func (p *planner) withAvoided(need placement.TaskNeeds, lack, avoid []peer.ID) []peer.ID {
+	if len(avoid) == 0 {
+		return lack
+	}
+
+	need.Exclude = slices.Concat(lack, avoid)
 	if _, err := placement.PickPlace(need, p.workers); err != nil {
 		return lack
 	}
@@ -226,6 +235,8 @@ type fileInput struct {
 	Stuck     []peer.ID                            // nodes that cannot install some changes
 	Lacks     func(*fsm.Task, *fsm.Carrier) string // see lackedFile
 	Style     func(*fsm.Task) writingStyle         // it may be nil
+	Direct    func(task string) bool               // see fsm.WritesDirect; it is set if Writable is
+	Writable  []libraryReplicas                    // the writable libraries, except that of the apps' data
 }
 
 // fileInputOf returns the library input for the state v, or nil if there are no libraries.
@@ -238,8 +249,13 @@ func fileInputOf(v fsm.View) *fileInput {
 	in.Stuck = slices.Sorted(maps.Keys(v.StuckNodes()))
 	in.Style = func(t *fsm.Task) writingStyle { return styleOf(v, t) }
 	in.Lacks = func(t *fsm.Task, c *fsm.Carrier) string { return lackedFile(v, t, c) }
+	in.Direct = v.IsDirect
 	for _, l := range all {
-		in.Libraries = append(in.Libraries, libraryReplicas{l.ID(), l.Name, v.Carriers(l.ID()), l.Mode == fsm.ModeLogs})
+		replicas := libraryReplicas{l.ID(), l.Name, v.Carriers(l.ID()), l.Mode == fsm.ModeLogs}
+		in.Libraries = append(in.Libraries, replicas)
+		if l.Mode == fsm.ModeFolder && l.Name != api.AppDataLibrary {
+			in.Writable = append(in.Writable, replicas)
+		}
 	}
 	return in
 }

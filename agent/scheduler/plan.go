@@ -385,6 +385,7 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 		}
 	}
 
+	lack = p.withAvoided(need, lack, p.nodesWithoutFolders(t))
 	lack = p.withStuckNodes(t, need, lack)
 	need.Exclude = lack
 	workers := p.withRestarting(need)

@@ -67,6 +67,23 @@ func (p *planner) nodesWithRivals(t *fsm.Task) []peer.ID {
 	return nil
 }
 
+// nodesWithoutFolders returns the nodes on which a direct task lacks a working replica of some writable library. Nothing records which
+// of them it uses, and what it saves on such a node would stay there.
+func (p *planner) nodesWithoutFolders(t *fsm.Task) (out []peer.ID) {
+	if p.Files == nil || len(p.Files.Writable) == 0 || !p.Files.Direct(t.Name) {
+		return nil
+	}
+
+	for _, n := range p.Nodes {
+		works := func(c *fsm.Carrier) bool { return c.Node == n.ID && c.Stopped() == "" }
+		lacks := func(l libraryReplicas) bool { return !slices.ContainsFunc(l.Carriers, works) }
+		if slices.ContainsFunc(p.Files.Writable, lacks) {
+			out = append(out, n.ID)
+		}
+	}
+	return out
+}
+
 // returnWait is how long a retry waits for a node whose agent has reported its restart, but which does not count as healthy yet.
 const returnWait = 30 * time.Second
 

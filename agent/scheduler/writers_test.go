@@ -66,3 +66,25 @@ func TestPlanRetriesACrashedImporterOnTheNodeWithItsProgress(t *testing.T) {
 		{"it has crashed again", round(12, writesFreely, crash, crash), []string{"claim t@5 attempt 3 on b/builtin"}},
 	})
 }
+
+func TestPlanPrefersNodesWithTheWritableLibrariesForADirectTask(t *testing.T) {
+	// Node a would be chosen otherwise.
+	round := func(direct bool, nodes ...peer.ID) *roundBuilder {
+		s := roundAt(10).task("t", 0).files(nil)
+		s.in.Files.Direct = func(string) bool { return direct }
+		for _, node := range nodes {
+			s.in.Files.Writable = append(s.in.Files.Writable, libraryReplicas{Carriers: []*fsm.Carrier{{Node: node}}})
+		}
+		return s
+	}
+	on := func(node string) []string { return []string{"claim t@10 attempt 1 on " + node + "/builtin"} }
+	busy := func(in *input) { in.Claiming = map[fsm.Place]int{{Node: "b"}: 2} }
+
+	runPlans(t, []planCase{
+		{"one node has the library", round(true, "b"), on("b")},
+		{"that node is busy", round(true, "b").with(busy), []string{"wake at 20s"}},
+		{"that node is drained", round(true, "b").with(drained(1)), on("a")},
+		{"no node has both libraries", round(true, "b", "a"), on("a")},
+		{"the task is not direct", round(false, "b"), on("a")},
+	})
+}

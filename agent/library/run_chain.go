@@ -192,7 +192,7 @@ func (r *replica) scannedAfter(at time.Time) bool {
 // Flush waits until the undeclared changes that were made to this node's shared folders during the run are published. Call it when
 // the work has ended. If the work has succeeded and the task declares no files, it fails unless they are published. note names the files
 // that it did not wait for. The changes of a direct run or a program, and those to libraries that are not writable, are an error only if
-// the task has dependents and declares no files.
+// the task has dependents; see verdictOn and checkUnchanged.
 func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note string, err error) {
 	defer run.unwatch()
 	run.endWork(ctx, hasDependents)
@@ -298,11 +298,18 @@ func (run *Run) checkParts(ctx context.Context, succeeded, hasDependents bool) (
 		if !succeeded || !p.implicit || p.before.Files == nil {
 			continue
 		}
-		if err := p.checkUnchanged(ctx, run.cfg.Direct); err != nil && hasDependents && !run.declares() {
-			return nil, run.final(fmt.Errorf("library %s: %w", p.r.name, err))
-		} else if err != nil {
-			notes = append(notes, "library "+p.r.name+": "+err.Error())
+
+		outdates, err := p.checkUnchanged(ctx, run.cfg)
+		if err == nil {
+			continue
 		}
+
+		// The dependents of a direct run would read the old version of a published file without noticing.
+		blocks := !run.declares() || run.cfg.Direct && outdates
+		if blocks && hasDependents {
+			return nil, run.final(fmt.Errorf("library %s: %w", p.r.name, err))
+		}
+		notes = append(notes, "library "+p.r.name+": "+err.Error())
 	}
 	return notes, nil
 }
@@ -330,25 +337,41 @@ func (p *runFiles) leaveOpenFiles() (notes []string) {
 	return []string{"library " + p.r.name + ": " + left.text("not published")}
 }
 
-// checkUnchanged returns an error if files have changed during the run in a library that does not publish them. A file that is still
-// open for writing belongs to another program.
-func (p *runFiles) checkUnchanged(ctx context.Context, direct bool) error {
+// checkUnchanged returns an error if files have changed during the run in a library that does not publish them. outdates reports whether
+// the library has one of them. A file that is still open for writing belongs to another program.
+func (p *runFiles) checkUnchanged(ctx context.Context, cfg RunConfig) (outdates bool, _ error) {
+	const why = "it changed during the run, and the library is not writable"
 	_, strays, _, err := p.changed(ctx)
+
 	var left tally
+	var published []string
 	for _, path := range strays {
-		if p.f.Writers(path) != folder.SomeWriters {
-			left.add(path, "it changed during the run, and the library is not writable")
+		if p.f.Writers(path) == folder.SomeWriters {
+			continue
+		}
+		left.add(path, why)
+		if p.isPublished(path) {
+			published = append(published, path)
 		}
 	}
 	if left.files == 0 {
-		return err
+		return false, err
+	}
+
+	outdates = len(published) > 0
+	if outdates { // The example must be a file that fails the run.
+		left.path = published[0]
 	}
 
 	advice := "declare the task's files with --writes"
-	if direct { // A task cannot have both.
+	if cfg.Direct { // A task cannot have both.
 		advice = "replace --writes direct with the task's files"
 	}
-	return errors.New(left.text("not published") + "; " + advice + ", or add it to the library's --ignore")
+	// A failure would take back such a program's declared results, but not return what it has consumed.
+	if cfg.Program || cfg.Direct {
+		advice = "a program that consumes files keeps its results in a writable library too, with --writes direct; otherwise, " + advice
+	}
+	return outdates, errors.New(left.text("not published") + "; " + advice + ", or add it to the library's --ignore")
 }
 
 // failedBefore reports whether the task's last run, or an earlier attempt of this one, began on a node by the given time and has ended

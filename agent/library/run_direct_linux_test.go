@@ -678,18 +678,68 @@ func TestDirectRunNamesADirectoryWithoutItsEntry(t *testing.T) {
 	})
 }
 
-func TestDirectRunIsAdvisedToDropDirectForALibraryThatIsNotWritable(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1)
-		a := c.machine(1)
-		a.start(c)
-		c.awaitReplicas(1)
-		sleepAndSettle(time.Minute)
+func TestDirectRunStartsNoDependentOnAFileThatItCouldNotPublish(t *testing.T) {
+	for name, test := range map[string]struct {
+		change               func(a *machine)
+		hasDependents, fails bool
+		names                string
+	}{
+		"a published file":   {func(a *machine) { a.write("new", "x"); a.write("orders", "old, new") }, true, true, `"orders"`},
+		"a deletion":         {func(a *machine) { a.unlink("orders") }, true, true, `"orders"`},
+		"a new file":         {func(a *machine) { a.write("new", "x") }, true, false, `"new"`},
+		"without dependents": {func(a *machine) { a.write("orders", "old, new") }, false, false, `"orders"`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := newCluster(t, 1)
+				a := c.machine(1)
+				a.start(c)
+				c.awaitReplicas(1)
+				a.change("orders", "old")
+				sleepAndSettle(time.Minute)
 
-		run := a.beginDirect()
-		a.write("out", "result")
-		output, err := a.endProgram(run, true, false)
-		testkit.OK(t, err)
-		wantText(t, "the output", output, "replace --writes direct with the task's files")
-	})
+				run := a.beginDirect()
+				test.change(a)
+				output, err := a.endProgram(run, true, test.hasDependents)
+				if (err != nil) != test.fails || isRetried(err) {
+					t.Errorf("the run ends with %v; want a failure: %t, and no retry", err, test.fails)
+				}
+				wantText(t, "the message", fmt.Sprint(output, err), test.names, "keeps its results in a writable library too",
+					"replace --writes direct with the task's files")
+			})
+		})
+	}
+}
+
+func TestOnlyAConsumedFileLeavesOtherNodesForAnInvalidName(t *testing.T) {
+	for name, test := range map[string]struct {
+		from, to       string
+		direct, leaves bool
+		crashes        bool
+	}{
+		"it is archived":         {from: "in/a", to: "done/10:30", direct: true, leaves: true},
+		"before a crash":         {from: "in/a", to: "done/10:30", direct: true, leaves: true, crashes: true},
+		"outside a direct run":   {from: "in/a", to: "done/10:30"},
+		"it is renamed in place": {from: "in/a", to: "in/10:30", direct: true},
+		"its folder is renamed":  {from: "in", to: "Q3: final", direct: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSharedFolders(t, []string{"in/a", "order", "done/b", "another"}, func(t *testing.T, a, b *machine) {
+				run := a.beginProgramOf("import", RunConfig{Direct: test.direct})
+				a.move(test.from, test.to)
+				if test.crashes {
+					a.stop()
+					a.start(a.c)
+				} else {
+					_, err := a.endProgram(run, true, false)
+					testkit.OK(t, err)
+				}
+
+				sleepAndSettle(time.Minute)
+				if has := b.file("in/a") != ""; has == test.leaves {
+					t.Errorf("the other node has the file: %t, want %t", has, !test.leaves)
+				}
+			})
+		})
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -185,7 +186,7 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, now fol
 		case p.mayWrite(path):
 			wrote = append(wrote, path)
 		case glob.Generated(path): // Python writes its caches next to any script that it runs.
-		case p.wasTemporary(path):
+		case p.wasTemporary(path), p.isOthersTemporary(path):
 		default:
 			strays = append(strays, path)
 		}
@@ -203,6 +204,41 @@ func (p *runFiles) ignored() []string {
 func (p *runFiles) wasTemporary(path string) bool {
 	had, err := p.f.Installed(path)
 	return err == nil && had.Path == "" && p.f.IsGone(path)
+}
+
+// isPublished reports whether the library has a file at a path.
+func (p *runFiles) isPublished(path string) bool {
+	_, there := p.r.libs.cfg.Node.View().File(p.r.id, path).Present()
+	return there
+}
+
+// isOthersTemporary reports whether a new file is named after what another run declares, and not after what this one does. The caller
+// holds r.runsMu.
+func (p *runFiles) isOthersTemporary(path string) bool {
+	if isNamedAfter(p.writes, path) || p.isPublished(path) {
+		return false
+	}
+
+	for _, other := range p.r.runs {
+		if isNamedAfter(other.writes, path) {
+			return true
+		}
+	}
+	return false
+}
+
+// isNamedAfter reports whether a name differs from a match of case-folded patterns only by an added or replaced last extension, as out/a.csv.tmp and
+// out/a.tmp do from out/a.csv.
+func isNamedAfter(patterns []string, name string) bool {
+	if path.Ext(name) == "" {
+		return false
+	}
+
+	stemOf := func(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
+	stem := stemOf(fsm.FoldPath(name))
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		return glob.Matches(pattern, stem) || glob.Matches(stemOf(pattern), stem)
+	})
 }
 
 // differences returns the sorted paths that were added, changed or removed.

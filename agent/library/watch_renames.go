@@ -88,11 +88,26 @@ func pairMoves(all []*pendingChange) {
 	}
 }
 
+// isConsumed reports whether a file has moved into another, validly named directory during a direct run.
+func (s *pendingChange) isConsumed() bool {
+	isDirect := s.direct || s.exempt != nil && s.exempt.Direct // Only the exemption survives a crash.
+	dir := path.Dir(s.movedTo)
+	return isDirect && dir != path.Dir(s.Path) && checkName(path.Join(dir, path.Base(s.Path))) == nil
+}
+
 // groups pairs renames and divides changes into the groups that must be published together, in the order of their paths. It
 // leaves out files with names that the library refuses, and the deletions of their former names.
 func groups(seen map[string]*pendingChange) (out [][]*pendingChange) {
 	all := slices.SortedFunc(maps.Values(seen), func(a, b *pendingChange) int { return strings.Compare(a.Path, b.Path) })
 	pairMoves(all)
+
+	// Other nodes would consume a file again if its deletion waited for a name that is never published. The history keeps the file.
+	for _, s := range all {
+		if s.movedTo != "" && seen[s.movedTo].badName && s.isConsumed() {
+			s.movedTo, s.survives = "", false
+		}
+	}
+
 	sets := unions[*pendingChange]{}
 	joinSets(sets, all)
 	// If the library refuses a renamed file's new name, the deletion of its old name is left out too. Publishing it alone would remove the

@@ -16,7 +16,7 @@ race          ci   the default and cluster tiers of the concurrent core under th
 upgrade       ci   a rolling upgrade from the last release, and data that the first release stored
 smoke         ci   the demo and development agents as processes, which are killed and restarted
 deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
-systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, and apps with data
+systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, apps with data, and an importer
 pages         all  open pages in Chromium survive lost connections, lost agents and an upgrade, and get fresh data, on three machines
 balancer      all  what users lose when nodes and servers fail, behind two nodes and behind two HAProxys
 printed       all  the commands of the README and of the guides, as printed, on three machines and a laptop
@@ -208,6 +208,7 @@ step_systemd() {
   with 'linux root namespaces checkout debootstrap dpkg ip jq micromamba' ./scripts/e2e/systemd/run.sh
   with 'linux root namespaces checkout debootstrap dpkg ip curl' ./scripts/e2e/restart/run.sh
   with 'linux root namespaces debootstrap ip micromamba' ./scripts/e2e/appdata/run.sh
+  with 'linux root namespaces debootstrap ip micromamba curl' ./scripts/e2e/importer/run.sh
 }
 
 step_pages() {

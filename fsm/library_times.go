@@ -6,7 +6,7 @@ import (
 )
 
 // A touch is a version that differs from the one before only in its modification time. Conflicts, limits and the retention of contents
-// are decided as if it had not happened. See ADR 0104.
+// are decided as if it had not happened. See ADR 0094.
 
 // Origin returns the revision from which the file has had this version's content.
 func (v Version) Origin() uint64 { return cmp.Or(v.Since, v.Revision) }

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -91,12 +92,7 @@ func (p Probe) Command(url string) string {
 	if p.Path != "/" {
 		url += p.Path
 	}
-	if strings.ContainsFunc(p.Path, func(r rune) bool {
-		return !('a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || strings.ContainsRune("/._-", r))
-	}) {
-		url = "'" + strings.ReplaceAll(url, "'", `'\''`) + "'"
-	}
-	return out + url
+	return out + hint.POSIX().Quote(url)
 }
 
 // ParseProbes parses the probes of several engines. "PROBE" applies to all engines, and "NAME=PROBE" overrides it for one. Later

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -136,7 +137,7 @@ func (r *replica) massDeletion(task string, fence uint64) string {
 	at := first.Time().Add(-time.Second).UTC().Format(time.RFC3339)
 	return fmt.Sprintf("after %s, %d files were deleted during task %q; to reset their whole folder, which also undoes results and "+
 		"later deliveries, run usher file restore %s --at %[1]s; for single files, run usher file list --deleted %[5]s and "+
-		"usher file restore %[5]s/PATH@REVISION", at, len(gone), task, shellWord(path.Join(r.name, commonDir(gone))), r.name)
+		"usher file restore %[5]s/PATH@REVISION", at, len(gone), task, hint.POSIX().Quote(path.Join(r.name, commonDir(gone))), r.name)
 }
 
 // commonDir returns the deepest directory that contains all of some paths, or ".".
@@ -148,12 +149,4 @@ func commonDir(paths []string) string {
 		}
 	}
 	return dir
-}
-
-// shellWord quotes a path for a command line, if it needs that.
-func shellWord(text string) string {
-	if strings.Trim(strings.ToLower(text), "abcdefghijklmnopqrstuvwxyz0123456789/._-") == "" {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 )
 
 // A change is a form with its own URL. Its first function builds the dialog for a GET. The second applies a POST and returns the
@@ -264,11 +265,7 @@ func (p *dialogPage) Encoding() string {
 func command(words ...string) string {
 	out := make([]string, len(words))
 	for i, w := range words {
-		if out[i] = w; w == "" || strings.ContainsFunc(w, func(r rune) bool {
-			return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_./:=@%+,", r))
-		}) {
-			out[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
-		}
+		out[i] = hint.POSIX().Quote(w)
 	}
 	return strings.Join(out, " ")
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -37,14 +38,15 @@ func PassedFailures(s overview.State, within time.Duration) (out []api.Warning) 
 
 // failureWarning describes a task's latest failure, and counts the others. It leaves out the values, because receivers get the text.
 func failureWarning(v fsm.View, f *fsm.Failures) api.Warning {
-	w := overview.NewWarning(api.WarnTaskFailed, api.WarningObject{Kind: "task", Name: f.Task}, "", "usher task show "+shellWord(f.Task))
+	task := hint.POSIX().Quote(f.Task)
+	w := overview.NewWarning(api.WarnTaskFailed, api.WarningObject{Kind: "task", Name: f.Task}, "", "usher task show "+task)
 	w.Event = true
 	w.Since = f.Last.Ended.Time()
 
 	others := len(f.Open) + f.Omitted - 1
 	if len(f.Open) == 0 {
 		w.Text = fmt.Sprintf("earlier runs of task %s failed, of which %d are no longer listed", f.Task, f.Omitted)
-		w.Next = "usher task history " + shellWord(f.Task) + " --failed"
+		w.Next = "usher task history " + task + " --failed"
 		return w
 	}
 
@@ -106,9 +108,9 @@ func failureCommand(v fsm.View, o *fsm.Occurrence) string {
 	}
 
 	if o.State == fsm.OccurrenceFailed && o.Output != "" {
-		return "usher task output " + shellWord(run)
+		return "usher task output " + hint.POSIX().Quote(run)
 	}
-	return "usher task explain " + shellWord(run)
+	return "usher task explain " + hint.POSIX().Quote(run)
 }
 
 // latestRun returns a task's latest occurrence, or nil. If that is part of a spread run that has failed, it returns a part that did.

@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
@@ -275,7 +276,7 @@ func checkScriptOutput(who rest.Caller, v fsm.View, o *fsm.Occurrence) error {
 		return nil
 	}
 	return rest.NewProblem(http.StatusForbidden, api.CodeDenied, "only the app's authors and operators can read the output of its script",
-		"use a token from usher token create NAME --app "+shellWord(app))
+		"use a token from usher token create NAME --app "+hint.POSIX().Quote(app))
 }
 
 // outputOn reads what an attempt printed on a node. Output that is no longer kept reads as empty.

@@ -10,6 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -56,7 +57,7 @@ func skippedWarnings(s overview.State) (out []api.Warning) {
 		if scheduler.SkippedForOverlap(o) && overran(s.View, s.View.Task(o.Task)) == o {
 			w := overview.NewWarning(api.WarnTaskSkipped, api.WarningObject{Kind: "task", Name: o.Task},
 				fmt.Sprintf("the run of task %s that was due %s was skipped, because the previous one had not ended", o.Task,
-					o.Due.Time().Format(overview.TimeFormat)), "to let runs wait: usher task set "+shellWord(o.Task)+" --overlap queue-one")
+					o.Due.Time().Format(overview.TimeFormat)), "to let runs wait: usher task set "+hint.POSIX().Quote(o.Task)+" --overlap queue-one")
 			w.Since = o.Ended.Time()
 			out = append(out, w)
 		}
@@ -99,14 +100,6 @@ func (a *Index) heldTasksWarning(s overview.State) []api.Warning {
 	}
 	return overview.ClusterWarning(api.WarnTasksHeld, "usher task list --state paused shows them, and usher task resume --all resumes them",
 		"some tasks (%d) are paused, because they may already have run after the restored snapshot was taken", held)
-}
-
-// shellWord quotes a name for a shell command line if necessary.
-func shellWord(name string) string {
-	if peer.ValidName(name) {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }
 
 // reasonText returns the first line of an error in parentheses, or "" if the error is empty.

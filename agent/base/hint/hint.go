@@ -1,7 +1,10 @@
 // Package hint holds the commands that messages suggest, in the syntax of each operating system's shell.
 package hint
 
-import "runtime"
+import (
+	"runtime"
+	"strings"
+)
 
 // Table holds the suggestions for one operating system. Fields that end in F are formats.
 type Table struct {
@@ -18,6 +21,18 @@ type Table struct {
 
 // Local returns the table for this machine.
 func Local() Table { return For(runtime.GOOS == "windows") }
+
+// POSIX returns the table for a POSIX shell. It is for commands that may be typed on any machine.
+func POSIX() Table { return For(false) }
+
+// Quote returns s as one word of a command line, in quotes if it needs them.
+func (t Table) Quote(s string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-./:@%+,="
+	if s != "" && strings.Trim(s, plain) == "" {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", t.Apostrophe) + "'"
+}
 
 // For returns the table for PowerShell 5.1 and later, or the one for a POSIX shell with systemd.
 func For(windows bool) Table {

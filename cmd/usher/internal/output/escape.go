@@ -64,15 +64,7 @@ func columnsOf(s string) int {
 }
 
 // ShellQuote quotes s as one word for any POSIX shell or, on Windows, for PowerShell.
-func ShellQuote(s string) string {
-	plain := s != "" && strings.IndexFunc(s, func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("_-./:@%+,=", r)
-	}) < 0
-	if plain {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", hint.Local().Apostrophe) + "'"
-}
+func ShellQuote(s string) string { return hint.Local().Quote(s) }
 
 // WriteSpreadsheet writes rows as CSV (RFC 4180) that is safe to open in a spreadsheet. It escapes formulas. If the text is not
 // ASCII it adds a byte order mark, without which Excel does not recognize UTF-8.

@@ -26,6 +26,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
 )
 
 // endings collects the records of endings from all doors.
@@ -349,28 +350,43 @@ func (s *testCluster) addEngine(nd, other *node) {
 	}
 }
 
-// silentEngine is an engine whose machine is unreachable whenever it is dead.
-type silentEngine struct{ *fakeEngine }
+// silentEngine is an engine to which no connection opens whenever it is dead.
+type silentEngine struct {
+	*fakeEngine
+	isLost bool // its open connections go unacknowledged
+}
 
 func (silentEngine) Silent() bool   { return true }
 func (silentEngine) Responds() bool { return false }
 
-func TestConnectionsToAnUnreachableMachineEndIfAnotherEngineWorks(t *testing.T) {
-	var got endings
-	bubbleWith(t, 2, func(nd *node, c *Config) {
-		got.configure(nd, c)
-		c.Local = []session.Engine{silentEngine{nd.engine}}
-	}, func(s *testCluster) {
-		nd, b := s.nodes[0], s.byTimedToken("ada/1h")
-		defer b.closeConnections()
-		s.openAt(b, nd, nd)
-		over, leave := s.keepOpen(b, nd, nd, 0)
-		defer leave()
-		nd.engine.setHealth(peer.Dead)
-		if time.Sleep(7 * time.Second); over() != [2]bool{true, true} || !slices.Equal(got.reasons(), []string{"ada engine-dead"}) {
-			t.Errorf("WebSocket and event stream have ended: %v, with the records %q; want both, for engine-dead", over(), got.reasons())
-		}
-	})
+func (e silentEngine) CheckConnections(open []transport.Socket) map[transport.Socket]bool {
+	lost := map[transport.Socket]bool{}
+	for _, socket := range open {
+		lost[socket] = e.isLost
+	}
+	return lost
+}
+
+func TestConnectionsToASilentEngineEndOnlyIfTheyAreLost(t *testing.T) {
+	for isLost, want := range map[bool][]string{true: {"ada engine-dead"}, false: nil} {
+		var got endings
+		bubbleWith(t, 2, func(nd *node, c *Config) {
+			got.configure(nd, c)
+			c.Local = []session.Engine{silentEngine{nd.engine, isLost}}
+		}, func(s *testCluster) {
+			nd, b := s.nodes[0], s.byTimedToken("ada/1h")
+			defer b.closeConnections()
+			s.openAt(b, nd, nd)
+			over, leave := s.keepOpen(b, nd, nd, 0)
+			defer leave()
+
+			nd.engine.setHealth(peer.Dead)
+			time.Sleep(7 * time.Second)
+			if over() != [2]bool{isLost, isLost} || !slices.Equal(got.reasons(), want) {
+				t.Errorf("WebSocket and event stream have ended: %v, with the records %q; want %t, with %q", over(), got.reasons(), isLost, want)
+			}
+		})
+	}
 }
 
 func TestRestartedAgentAdoptsAnOldSessionOnlyIfItWasOpen(t *testing.T) {

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,6 +52,18 @@ func TestConnectionIsLostOnlyAfterTwentySecondsWithoutAnAcknowledgment(t *testin
 				}
 			}
 		})
+	}
+}
+
+// A full queue explains only a timeout, so a single probe that is taken for a missing route would move the users of a busy server.
+func TestDialThatTimesOutIsNotTakenForAMissingRoute(t *testing.T) {
+	for err, want := range map[error]evidence{
+		errProbeTimeout: sawSilence, &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}: sawSilence,
+		syscall.EHOSTUNREACH: sawNoRoute, &net.DNSError{IsNotFound: true}: sawNoRoute, io.EOF: sawBadProbe,
+	} {
+		if got := evidenceOf(err, false); got != want {
+			t.Errorf("the evidence of %v is %d, want %d", err, got, want)
+		}
 	}
 }
 

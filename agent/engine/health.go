@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/egress"
@@ -245,16 +246,7 @@ func (e *Engine) probe(ctx context.Context) {
 	e.mu.Unlock()
 	e.metrics.probe(took, err == nil)
 	if err != nil {
-		saw := sawBadProbe
-		switch late, accepts := errors.Is(err, errProbeTimeout), e.acceptsConnections(start); {
-		case late && accepts:
-			saw = sawLateProbe
-		case late:
-			saw = sawSilence
-		case !accepts && egress.Unreachable(err):
-			saw = sawNoRoute
-		}
-		e.observe(saw, err.Error())
+		e.observe(evidenceOf(err, e.acceptsConnections(start)), err.Error())
 		return
 	}
 	e.observe(sawGoodProbe, "")
@@ -262,6 +254,22 @@ func (e *Engine) probe(ctx context.Context) {
 	if !behindProxy {
 		_ = e.refreshReport(ctx, timing.Timeout) // The error is ignored, because only Qlik Sense's report affects health.
 	}
+}
+
+// evidenceOf classifies the error of a probe. accepts says whether the engine has accepted a connection since the probe began.
+func evidenceOf(err error, accepts bool) evidence {
+	isLate := errors.Is(err, errProbeTimeout)
+	switch {
+	case isLate && accepts:
+		return sawLateProbe
+	case accepts:
+		return sawBadProbe
+	case isLate, errors.Is(err, os.ErrDeadlineExceeded): // A dial's deadline can pass just before that of its context.
+		return sawSilence
+	case egress.Unreachable(err):
+		return sawNoRoute
+	}
+	return sawBadProbe
 }
 
 // probesAveraged is roughly how many probes Status.ProbePermille covers.

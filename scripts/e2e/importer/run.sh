@@ -24,15 +24,18 @@ show_logs() {
 # from_guide NUMBER prints one of the code blocks in the guide's section about the importer.
 from_guide() { awk -v block="$1" '/^##/ { on = /An importer/ } on && /^```/ { n++; next } on && n == 2 * block - 1' docs/serve/tasks.md; }
 
-# slow_cat prints a cat that halts before the ninth file of an inbox, once, and takes the whole grace period to exit.
-slow_cat() {
+# slow_wc prints a wc with which the importer waits for the test after one file, and halts after eight. It then takes its whole grace
+# period to exit.
+slow_wc() {
   cat <<'PROGRAM'
 #!/bin/sh
-case $1 in
-  inbox/*-09.csv) if [ -e /srv/usher/halt ] && mv /srv/usher/halt /srv/usher/halted; then trap '' TERM && exec sleep 1000; fi ;;
-  inbox/*-01.csv) while [ -e /srv/usher/wait ]; do sleep 0.1; done ;;
-esac
-exec /bin/cat "$@"
+while [ -e /srv/usher/wait ]; do sleep 0.1; done
+if [ -e /srv/usher/halt ] && [ "$(ls inbox | /bin/wc -l)" = 8 ]; then
+  rm /srv/usher/halt
+  trap '' TERM
+  exec sleep 1000
+fi
+exec /bin/wc "$@"
 PROGRAM
 }
 
@@ -52,7 +55,7 @@ set_up() {
   local n
   for n in 1 2 3; do
     from_guide 1 | install /dev/stdin "$work/n$n/usr/local/bin/import"
-    slow_cat | install /dev/stdin "$work/n$n/usr/local/bin/cat"
+    slow_wc | install /dev/stdin "$work/n$n/usr/local/bin/wc"
     echo 'programs: [import=/usr/local/bin/import]' >>"$work/n$n/etc/usher/usher.yaml"
     expect "n$n offers the program" guest "$n" usher node reload
     # Without dependencies, the server outlasts the agent during a shutdown.
@@ -69,7 +72,7 @@ has_inbox() { [ "$(find "$work/n$1/$folder/inbox" -type f | wc -l)" = "$2" ]; }
 has_ended() { ! says 'pending\|claimed\|started' 1 usher task history import; }
 has_booked() { cmp "$work/delivered" "$work/n$1/$folder/booked.csv" && grep -q "^$(wc -l <"$work/delivered") " "$work/n$1/$folder/report.txt"; }
 
-# begin ROUND delivers 16 files, and starts a run on n2 that waits before the first.
+# begin ROUND delivers 16 files, and starts a run on n2 that waits after the first.
 begin() {
   local i n
   step "$1"
@@ -94,7 +97,7 @@ check() {
     expect "n$n has each delivery once, and the report" soon has_booked "$n"
     expect "its inbox is empty" soon has_inbox "$n" 0
   done
-  expect "nothing is set aside" fails says library_set_aside 1 usher warning list
+  expect "nothing is set aside" fails compgen -G "$work/n?/$folder/.usher/aside/*"
 }
 
 request_is_held() { curl -s -m 100 -H 'Host: slow' http://10.0.0.2:8080/slow & retry 2 guest 2 test -e /run/held; }
@@ -103,7 +106,8 @@ reboot_halfway() {
   begin reboot
   expect "a request holds the door" soon request_is_held
   guest 2 systemctl reboot || true # it may end before it has responded
-  sleep 27                         # The door waits for 30 seconds, and deletions are published after 10.
+  expect "the agent begins to stop" soon fails curl -sf -m 5 http://10.0.0.2:8080/usher/status
+  sleep 28 # The door waits for 30 seconds, so the deletions are too recent to be published before that.
   book_half
   wait "${outer[2]}" 2>/dev/null || true
   expect "another node continues" retry 300 has_ended

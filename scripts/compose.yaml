@@ -34,7 +34,7 @@ x-node: &node
     - --documents=library:documents
   secrets: [cluster]
   restart: unless-stopped
-  stop_grace_period: 60s # longer than stop.timeout
+  stop_grace_period: 90s # longer than stop.timeout and the last publication of a direct run
   tmpfs: [/tmp]
   logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}} # by default, Docker keeps all logs
 

@@ -14,7 +14,7 @@ spec:
       labels: {app: usher}
       annotations: {kubectl.kubernetes.io/default-container: usher}
     spec:
-      terminationGracePeriodSeconds: 60 # longer than preStop and stop.timeout together
+      terminationGracePeriodSeconds: 90 # longer than preStop, stop.timeout and the last publication of a direct run
       automountServiceAccountToken: false
       enableServiceLinks: false # they would add variables that begin with USHER_
       securityContext:

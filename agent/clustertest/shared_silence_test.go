@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -29,6 +30,7 @@ func (c *sharedCluster) block(d, delay time.Duration) {
 }
 
 func TestUsersLeaveAServerThatWasFrozenBeforeItsMachineDied(t *testing.T) {
+	testtier.Cluster(t, "runs a cluster for minutes of fake time")
 	t.Parallel()
 	for name, fullAfter := range map[string]time.Duration{"with room in its queue": time.Hour, "with a full queue": 6 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -61,6 +63,7 @@ func TestUsersLeaveAServerThatWasFrozenBeforeItsMachineDied(t *testing.T) {
 }
 
 func TestServerWithAFullQueueKeepsItsUsersAndTheirRequests(t *testing.T) {
+	testtier.Cluster(t, "runs a cluster for minutes of fake time")
 	t.Parallel()
 	// Only the first door has a connection, and no probe has been late.
 	for _, probe := range []string{"/health", "tcp"} {
@@ -85,6 +88,14 @@ func TestServerWithAFullQueueKeepsItsUsersAndTheirRequests(t *testing.T) {
 
 				ends := time.Now().Add(3 * time.Minute)
 				c.block(3*time.Minute, 0)
+
+				// This request tries its own route first, and then waits at the other one, which takes the server for dead.
+				report.Go(func() {
+					if got := author.Get("/"); got.status == http.StatusOK && got.Node != "wiki" {
+						t.Errorf("the report's user has moved to %s, want the busy server to keep them", got.Node)
+					}
+				})
+
 				reader.client.Timeout = 2 * time.Minute
 				for time.Now().Before(ends) {
 					if got := reader.Get("/"); got.status == http.StatusOK && got.Node != "wiki" {
@@ -102,6 +113,7 @@ func TestServerWithAFullQueueKeepsItsUsersAndTheirRequests(t *testing.T) {
 }
 
 func TestBlockedServerIsDeadAfterFiveMinutesWithoutAConnection(t *testing.T) {
+	testtier.Cluster(t, "runs a cluster for minutes of fake time")
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newSharedCluster(t, 1, 2)

@@ -17,6 +17,7 @@ type step int
 const (
 	reportFailure step = iota // pass the failure to decide
 	reportEarlier             // pass the failure before the last route to decide
+	reportBusy                // tell decide that the engine is only busy
 	beginWaiting              // start the clock of the wait for the engine
 	repeatAttempt             // pause, and try the same route again
 	takeSpareRoute
@@ -30,6 +31,8 @@ type routeAttempt struct {
 	isLast      bool // the attempt took the last route
 	isWaiting   bool // the request has begun to wait on this route
 	hasPatience bool // that wait may continue
+
+	isBusyElsewhere bool // another node, even one that has been tried, finds the engine merely slow
 
 	spare *routes.Route // the best route that has not been tried; may be nil
 	last  *routes.Route // an untried route that last reported the engine as working, even if its node has failed since; may be nil
@@ -75,9 +78,14 @@ func nextStep(a routeAttempt) step {
 		return beginWaiting
 	}
 
+	// A node without a connection cannot tell a full queue from a lost machine, so one that has a connection overrules it.
+	staysDead := a.Refusal == session.RefusedDead && !mayRestart
+	if staysDead && !a.opening && a.isBusyElsewhere {
+		return reportBusy
+	}
+
 	// The user is about to lose their engine, but this node may be the one that was cut off. It then takes both the engine and the other
 	// node for lost, and users can arrive before probes and gossip notice its return.
-	staysDead := a.Refusal == session.RefusedDead && !mayRestart
 	wouldMove := !a.opening && (staysDead || a.Refusal == session.RefusedUnhealthy)
 	if wouldMove && a.last != nil {
 		return takeLastRoute

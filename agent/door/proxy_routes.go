@@ -41,6 +41,9 @@ func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailur
 		case reportEarlier:
 			x.engine = p.earlierRoute
 			return p.earlier
+		case reportBusy:
+			x.spare = nil
+			return &session.Failure{Refusal: session.RefusedBusy, Sent: f.Sent, Err: f.Err}
 		case beginWaiting:
 			p.wait = x.beginEngineWait(f)
 		case repeatAttempt:
@@ -111,6 +114,7 @@ func (x *exchange) describe(p *progress, f *session.Failure) routeAttempt {
 
 	if !a.isLast {
 		dir := x.directory()
+		a.isBusyElsewhere = dir.SharedRoutes().IsBusyElsewhere(x.engine.Name(), x.engine.Node())
 		a.last = dir.SharedRoutes().LastWorking(x.engine.Name(), func(node peer.ID) bool {
 			return dir.Departed(node) || slices.Contains(p.tried, node)
 		})

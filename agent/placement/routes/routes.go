@@ -158,6 +158,11 @@ func (t Table) WorksElsewhere(name string, node peer.ID) bool {
 	return slices.ContainsFunc(t[name], func(r Route) bool { return r.Node.ID != node && !r.Gone() && r.Works() })
 }
 
+// IsBusyElsewhere reports whether a live node other than the given one finds an engine merely slow.
+func (t Table) IsBusyElsewhere(name string, node peer.ID) bool {
+	return slices.ContainsFunc(t[name], func(r Route) bool { return r.Node.ID != node && !r.Gone() && r.Load.Busy })
+}
+
 // LastWorking returns the route that has most recently reported an engine as working, even if its node has failed since, or nil. It leaves
 // out the nodes for which skipped returns true.
 func (t Table) LastWorking(name string, skipped func(peer.ID) bool) *Route {

@@ -158,6 +158,20 @@ type RollbackSpec struct {
 // CodeDetachesData (409) refuses to replace an app that has data: true with a version that says nothing about data.
 const CodeDetachesData Code = "detaches_data"
 
+// CodeDiscardsOutput (409) refuses a change of files that removes refresh.incremental from an app, or deletes the output of such an app.
+const CodeDiscardsOutput Code = "discards_output"
+
+// ParamDiscardOutput is the query parameter that makes a change despite CodeDiscardsOutput.
+const ParamDiscardOutput = "discard_output"
+
+type discardKey struct{}
+
+// DiscardingOutput returns a context with which ChangeFiles, DeployApp and the rollbacks send ParamDiscardOutput. Agents of earlier
+// releases reject that parameter, so use it only after CodeDiscardsOutput.
+func DiscardingOutput(ctx context.Context) context.Context {
+	return context.WithValue(ctx, discardKey{}, true)
+}
+
 // AppRemoval is the body of POST /v1/apps/{app}/remove.
 type AppRemoval struct {
 	KeepData bool `json:"keep_data,omitempty"`

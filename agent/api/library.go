@@ -426,6 +426,11 @@ func (c *Client) publish(ctx context.Context, path string, in any, tell func(Fil
 	if replacedText(b) {
 		return Published{}, ErrNotUTF8
 	}
+
+	if ctx.Value(discardKey{}) != nil {
+		route, query, _ := strings.Cut(path, "?")
+		path = route + "?" + strings.TrimPrefix(query+"&"+ParamDiscardOutput, "&")
+	}
 	resp, err := c.stream(ctx, http.MethodPost, path, "application/json", bytes.NewReader(b), int64(len(b)))
 	if err != nil {
 		return Published{}, err

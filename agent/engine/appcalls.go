@@ -28,6 +28,8 @@ type AppsReport struct {
 	OwnHosts      bool `json:"own_hosts,omitempty"`      // likewise
 	Refreshes     bool `json:"refreshes,omitempty"`      // likewise
 
+	RefreshOptions bool `json:"refresh_options,omitempty"` // it knows refresh.incremental and refresh.live
+
 	Retiring string `json:"retiring,omitempty"` // after POST retire, the engine's version
 }
 

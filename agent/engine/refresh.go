@@ -31,7 +31,13 @@ type RefreshRequest struct {
 	Zone           string `json:"zone"`
 	SecretsTag     string `json:"secrets_tag"` // the script starts only once the engine has these secrets
 	TimeoutSeconds int    `json:"timeout_seconds"`
+
+	// LastOutput is the content ID of the app's published fsm.OutputFile, or NoOutput. Agents of earlier releases leave it empty.
+	LastOutput string `json:"last_output,omitempty"`
 }
+
+// NoOutput is RefreshRequest.LastOutput if the app has none.
+const NoOutput = "none"
 
 // RefreshLine is one line of JSON in the response.
 type RefreshLine struct {
@@ -47,6 +53,8 @@ type RefreshOutput struct {
 	Began  time.Time `json:"began"`
 	Files  int       `json:"files"`
 	Bytes  int64     `json:"bytes"` // of the files, which is a little less than the archive has
+
+	Incremental bool `json:"incremental,omitempty"` // it continues RefreshRequest.LastOutput, and may replace no other
 }
 
 // RefreshError is a failure that the engine has reported.

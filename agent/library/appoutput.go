@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -19,10 +20,11 @@ const codeWait = 2 * time.Minute
 type AppOutput struct {
 	libs    *Libraries
 	library uint64
+	last    *fsm.File // the row of the output when the run began; it may be nil
 	change  fsm.FileChange
 }
 
-// BeginAppOutput waits until this node's folder has an app's newest code.
+// BeginAppOutput waits until this node's folder has an app's newest code and output.
 func (l *Libraries) BeginAppOutput(ctx context.Context, app string) (*AppOutput, error) {
 	v := l.cfg.Node.View()
 	row := v.Library(api.AppsLibrary)
@@ -38,11 +40,27 @@ func (l *Libraries) BeginAppOutput(ctx context.Context, app string) (*AppOutput,
 			return nil, err
 		}
 	}
-	return &AppOutput{libs: l, library: row.ID(), change: fsm.FileChange{Path: app + "/" + fsm.OutputFile}}, nil
+	return &AppOutput{libs: l, library: row.ID(), last: v.AppOutput(app), change: fsm.FileChange{Path: app + "/" + fsm.OutputFile}}, nil
+}
+
+// Last returns the content ID of the output that was published when the run began, or "" if there was none.
+func (o *AppOutput) Last() string {
+	if last, there := o.last.Present(); there {
+		return content.ID(last.Content).String()
+	}
+	return ""
 }
 
 // Store reads the archive, which has about the given size. The time of the data becomes the file's modification time.
-func (o *AppOutput) Store(archive io.Reader, size int64, data time.Time) (err error) {
+func (o *AppOutput) Store(archive io.Reader, size int64, data time.Time, incremental bool) (err error) {
+	// The run must not undo it if the author has meanwhile removed the output to start over, or restored an earlier one.
+	if incremental {
+		o.change.If = fsm.Absent
+		if o.Last() != "" {
+			o.change.If = fsm.Match(o.last.Modified)
+		}
+	}
+
 	o.change.Changed = fsm.StampOf(data)
 	o.change.Content, o.change.Size, err = o.libs.Upload(o.library, archive, size)
 	return err

@@ -47,8 +47,11 @@ type FileChanges interface {
 
 // OutputStore is the FileChanges of a job that runs an app's script.
 type OutputStore interface {
-	// Store reads the archive that Publish will publish. size is an estimate in bytes, and data is when the script began.
-	Store(archive io.Reader, size int64, data time.Time) error
+	// Last returns the content ID of the output that was published when the job began, or "" if there was none.
+	Last() string
+	// Store reads the archive that Publish will publish. size is an estimate in bytes, and data is when the script began. If the archive
+	// is incremental, Publish fails unless Last is still the published output.
+	Store(archive io.Reader, size int64, data time.Time, incremental bool) error
 }
 
 // filesOf returns the files that a task's runs may change: those that the task declares, or else its document if that is in a

@@ -18,9 +18,9 @@ import (
 func (h *handlers) appRoutes() []rest.Route {
 	return []rest.Route{
 		fileRoute(http.MethodPost, "/v1/apps/{app}/deploy", "Replace all files of an app; streams the progress as JSON lines",
-			changeApp(h.deployApp)),
+			changeApp(h.deployApp), withDiscard),
 		fileRoute(http.MethodPost, "/v1/apps/{app}/rollback", "Return to an earlier deployment of an app; streams the progress as JSON lines",
-			changeApp(h.rollBackApp)),
+			changeApp(h.rollBackApp), withDiscard),
 		fileRoute(http.MethodPost, "/v1/apps/{app}/remove", "Delete an app's files and data; streams the progress as JSON lines",
 			changeApp(h.removeApp)),
 	}

@@ -31,6 +31,10 @@ func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 		return nil, Overtaken(f.name)
 	}
 	code, err := f.rollBackTo(codeFor(in, f.view.Deployments(f.name)))
+	if err == nil {
+		code, err = h.keepingHistory(c, f, code)
+	}
+
 	// An earlier version's data: false predates the data, so it is no consent.
 	if keeps, _ := h.declaredData(c, f.name, code); err == nil && !in.Detach && !keeps && h.hasData(c, f) {
 		err = rest.NewProblem(http.StatusConflict, api.CodeDetachesData,

@@ -101,7 +101,7 @@ func (f appFolder) serving() []fsm.FileChange {
 			return f.view.FilesAt(f.library, f.name, d.Code.Revision)
 		}
 	}
-	return f.view.FilesAt(f.library, f.name, f.view.Revision())
+	return f.present()
 }
 
 func (f appFolder) deployment(number int) (fsm.Deployment, error) {

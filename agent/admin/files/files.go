@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
@@ -31,8 +32,9 @@ type Deps struct {
 	// ScanApp makes the engines take an app's files as of a revision and, with drop, stop and forget its earlier versions. It returns the
 	// running nodes that have not done that yet.
 	ScanApp func(c *rest.Call, app string, revision uint64, drop bool) []api.Ref
-	// RefreshEngine returns the name of the engines that run the scripts of apps, or a problem if one of them cannot.
-	RefreshEngine func(*rest.Call) (string, error)
+	// RefreshEngine returns the name of the engines that run the scripts of apps, or a problem if a running agent or engine is too old
+	// for these settings.
+	RefreshEngine func(*rest.Call, *apps.Refresh) (string, error)
 }
 
 type handlers struct {
@@ -126,12 +128,12 @@ func (h *handlers) libraryRoutes() []rest.Route {
 		fileRoute(http.MethodGet, one+"/content/{path...}", "Download a file",
 			h.serveFile, rest.WithQuery("revision", "revision of an old version to download instead of the current one")),
 		fileRoute(http.MethodPut, one+"/content/{path...}", "Create or replace a file with the request body",
-			h.putFile, rest.WithCondition),
+			h.putFile, rest.WithCondition, withDiscard),
 		fileRoute(http.MethodDelete, one+"/content/{path...}", "Delete a file; its old versions are kept for a while",
-			h.deleteFile, rest.WithCondition),
+			h.deleteFile, rest.WithCondition, withDiscard),
 		fileRoute(http.MethodPost, one+"/uploads", "Upload content for a later change", h.uploadFile),
 		fileRoute(http.MethodPost, one+"/changes", "Change several files atomically",
-			h.changeFiles, rest.WithQuery("progress", "stream the progress as JSON lines")),
+			h.changeFiles, rest.WithQuery("progress", "stream the progress as JSON lines"), withDiscard),
 	}
 }
 

@@ -45,7 +45,7 @@ func (h *handlers) planRefreshes(c *rest.Call, row *fsm.Library, changes []fsm.F
 			changes = append(slices.Clip(changes), fsm.FileChange{Path: output, Deleted: true})
 		}
 	}
-	return all, changes, nil
+	return all, changes, h.checkHistories(c, changes)
 }
 
 // refreshIn returns the schedule that settings, which is one of changes, gives an app.
@@ -55,12 +55,7 @@ func (h *handlers) refreshIn(c *rest.Call, row *fsm.Library, app string, setting
 		return off, nil
 	}
 
-	file, err := h.Files.Open(c.Ctx, row.ID(), settings.Content, settings.Size)
-	if err != nil {
-		return off, filesProblem(c, row, err)
-	}
-	defer file.Close()
-	text, err := io.ReadAll(io.LimitReader(file, 4<<20))
+	text, err := h.readSettings(c, row, settings)
 	if err != nil {
 		return off, err
 	}
@@ -91,8 +86,17 @@ func (h *handlers) refreshIn(c *rest.Call, row *fsm.Library, app string, setting
 		return off, rest.NewProblem(http.StatusConflict, api.CodeConflict,
 			"app "+app+": refresh in "+appSettings+" needs a newer usher on all nodes; nothing was changed", "finish the upgrade first")
 	}
-	r.Engine, err = h.RefreshEngine(c)
+	r.Engine, err = h.RefreshEngine(c, declared)
 	return r, err
+}
+
+func (h *handlers) readSettings(c *rest.Call, row *fsm.Library, settings fsm.FileChange) ([]byte, error) {
+	file, err := h.Files.Open(c.Ctx, row.ID(), settings.Content, settings.Size)
+	if err != nil {
+		return nil, filesProblem(c, row, err)
+	}
+	defer file.Close()
+	return io.ReadAll(io.LimitReader(file, 4<<20))
 }
 
 func isOutput(path string) bool {

@@ -39,6 +39,8 @@ func (h *handlers) appRoutes() []rest.Route {
 			func(c *rest.Call, q appQuery) (api.List[engineApps], error) {
 				return h.localApps(c.BoundedContext(), c, q)
 			}),
+		rest.InternalRoute(http.MethodGet, refreshOptionsPath, "Confirm that this agent knows refresh.incremental and refresh.live",
+			func(*rest.Call, api.Nothing) (api.Nothing, error) { return api.Nothing{}, nil }),
 	}
 }
 
@@ -58,6 +60,8 @@ type engineApps struct {
 	Trial engine.Trial           `json:"trial"`
 	Log   []engine.LogLine       `json:"log,omitempty"`
 	Data  string                 `json:"data,omitempty"` // the library for the apps' data
+
+	RefreshOptions bool `json:"refresh_options,omitempty"` // see engine.AppsReport
 }
 
 // servesApps reports whether an engine is running and serves the library of apps. An engine for another folder may have apps with the
@@ -85,6 +89,7 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 			Rules:         rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
 			StandardKinds: st.Report.Apps.StandardKinds, OwnHosts: st.Report.Apps.OwnHosts, Refreshes: st.Report.Apps.Refreshes,
 		}}
+		one.RefreshOptions = st.Report.Apps.RefreshOptions
 		if owner := fsm.OwnerOf(v.Owners(), e.Name()); owner != nil && owner.Name == fsm.ClosedEngines && v.BeforeFirstApp(e.Name()) {
 			one.Unclaimed = excerpt.List(slices.Sorted(maps.Keys(appStates(st, ""))), 10, ", ")
 		}

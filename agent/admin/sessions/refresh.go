@@ -2,18 +2,23 @@ package sessions
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // This file reports on the scripts of apps. The time of the served data comes from the engines, which read it in the output itself.
@@ -21,18 +26,59 @@ import (
 // outputDelay is how long new output may take to reach the users of a node. It allows for an app's default start_timeout.
 const outputDelay = 5 * time.Minute
 
+// refreshOptionsPath exists only on agents that know the newer keys of refresh. These change no state, so no feature level covers them.
+const refreshOptionsPath = "/v1/internal/refresh-options"
+
 // RefreshEngine implements files.Deps.RefreshEngine.
-func (d Deps) RefreshEngine(c *rest.Call) (string, error) {
+func (d Deps) RefreshEngine(c *rest.Call, r *apps.Refresh) (string, error) {
+	key := "refresh"
+	switch {
+	case r.Incremental:
+		key = "refresh.incremental"
+	case r.Live:
+		key = "refresh.live"
+	}
+	refuse := func(what, next string) error {
+		return rest.NewProblem(http.StatusConflict, api.CodeConflict, what+" is too old for "+key+" in usher-app.yaml; nothing was changed", next)
+	}
+
+	hasOptions := r.Incremental || r.Live
+	if hasOptions {
+		if old := d.agentsWithout(c, refreshOptionsPath); len(old) > 0 {
+			return "", refuse("the agent on "+old[0].Name, "finish the upgrade first")
+		}
+	}
+
 	name := ""
 	for _, e := range (&handlers{Deps: d}).queryApps(c, c.Backend().View(), appQuery{}).Items {
-		if !e.Refreshes {
-			return "", rest.NewProblem(http.StatusConflict, api.CodeConflict,
-				"the engine for apps on "+e.Node.Name+" is too old for refresh in usher-app.yaml; nothing was changed",
-				"an administrator runs usher node restart "+e.Node.Name)
+		if !e.Refreshes || hasOptions && !e.RefreshOptions {
+			return "", refuse("the engine for apps on "+e.Node.Name, "an administrator runs usher node restart "+e.Node.Name)
 		}
 		name = cmp.Or(name, e.Engine)
 	}
 	return cmp.Or(name, fsm.AppsEngine), nil
+}
+
+// agentsWithout returns the running agents that lack an internal route, because they are of an earlier release. Even one without an engine
+// matters, because it can receive a deployment.
+func (d Deps) agentsWithout(c *rest.Call, path string) []api.Ref {
+	v := c.Backend().View()
+	state := d.Overview.State(v)
+	var others []api.Ref
+	for _, n := range v.Nodes() {
+		if n.Class == peer.ClassServer && n.ID != c.Self() && state.Alive(n.ID) {
+			others = append(others, rest.RefOf(v, n.ID))
+		}
+	}
+
+	query := func(ctx context.Context, n api.Ref) ([]api.Ref, error) {
+		err := c.Peers().Call(ctx, n.ID, http.MethodGet, path, nil, new(api.Nothing))
+		if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeNotFound {
+			return []api.Ref{n}, nil
+		}
+		return nil, err
+	}
+	return fanout.Collect(c, others, nil, query, fanout.TopOfParts(len(others), func(a, b *api.Ref) int { return rest.ByName(*a, *b) })).Items
 }
 
 // servedData is the data that one node gives to the new users of an app.

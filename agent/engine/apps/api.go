@@ -157,6 +157,7 @@ func (s *Server) getLoad(*http.Request) any {
 	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag, DataFolder: s.dataDir()}
 	r.Apps.StandardKinds, r.Apps.OwnHosts = !s.o.Config.recognizesMore, true
 	r.Apps.Refreshes = true
+	r.Apps.RefreshOptions = true
 	if s.retiring {
 		r.Apps.Retiring = s.o.Version
 	}

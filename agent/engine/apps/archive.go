@@ -205,22 +205,42 @@ func unpack(to, from, code string) error {
 	}
 	defer in.Close()
 
-	archive := tar.NewReader(bufio.NewReaderSize(in, archiveBuffer))
-	var made origin
-	first, err := archive.Next()
-	if err != nil || first.Name != originFile || json.NewDecoder(io.LimitReader(archive, maxLine)).Decode(&made) != nil {
-		return errDamaged
+	archive, err := readArchive(in)
+	if err != nil || archive.made.Code != code {
+		return err
 	}
-	if made.Code != code {
-		return nil
+	if err := archive.unpackInto(to); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(to, originFile), encode(archive.made), 0o600)
+}
+
+// outputArchive is an archive whose first entry has been read.
+type outputArchive struct {
+	*tar.Reader
+	made origin
+	dirs string // the directoriesRecord
+}
+
+func readArchive(in io.Reader) (*outputArchive, error) {
+	archive := &outputArchive{Reader: tar.NewReader(bufio.NewReaderSize(in, archiveBuffer))}
+	first, err := archive.Next()
+	if err != nil || first.Name != originFile || json.NewDecoder(io.LimitReader(archive, maxLine)).Decode(&archive.made) != nil {
+		return nil, errDamaged
 	}
 
+	archive.dirs = first.PAXRecords[directoriesRecord]
+	return archive, nil
+}
+
+// unpackInto writes OutputDir into the directory to.
+func (archive *outputArchive) unpackInto(to string) error {
 	var total int64
 	for files := 1; ; files++ {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
-			unpackDirs(to, first.PAXRecords[directoriesRecord])
-			return os.WriteFile(filepath.Join(to, originFile), encode(made), 0o600)
+			unpackDirs(to, archive.dirs)
+			return nil
 		} else if err != nil {
 			return fmt.Errorf("%w: %w", errDamaged, err)
 		}

@@ -33,6 +33,9 @@ type Refresh struct {
 	Zone     string   `json:"zone"`
 	Attempts int      `json:"attempts"`
 	Timeout  duration `json:"timeout"`
+
+	Incremental bool `json:"incremental"` // a run starts with the last output; see incremental.go
+	Live        bool `json:"live"`        // running processes get each new output; see live.go
 }
 
 func (r *Refresh) isInR() bool { return strings.EqualFold(path.Ext(r.Script), ".r") }

@@ -97,7 +97,7 @@ func (s *Server) refresh(ctx context.Context, req engine.RefreshRequest, stream 
 
 	r := &scriptRun{Server: s, process: p, work: filepath.Join(p.dir, copyDir)}
 	r.out = &output{forward: func(text string) { stream.send(engine.RefreshLine{Text: oneLine(text, maxLine)}) }}
-	err = r.run(ctx, req.Zone)
+	err = r.run(ctx, req)
 	if err == nil {
 		err = r.sendOutput(stream)
 	}
@@ -178,7 +178,7 @@ func (a *app) limitScript(usage map[int]meter.Usage) {
 }
 
 // run prepares the script's folder, and runs it to its end.
-func (r *scriptRun) run(ctx context.Context, zone string) error {
+func (r *scriptRun) run(ctx context.Context, req engine.RefreshRequest) error {
 	p, v := r.process, r.process.version
 	if v.MaxProcesses == 1 && !v.static && isDir(r.dataFolder(p.app)) {
 		return permanentError{errors.New("the app has a data folder and max_processes: 1, so each run would end its open pages; " +
@@ -189,7 +189,13 @@ func (r *scriptRun) run(ctx context.Context, zone string) error {
 	if err != nil {
 		return fmt.Errorf("copy the app: %w", err)
 	}
-	cmd, options, err := r.command(ctx, zone)
+	if v.Refresh.Incremental {
+		if err := r.restoreOutput(req.LastOutput); err != nil {
+			return err
+		}
+	}
+
+	cmd, options, err := r.command(ctx, req.Zone)
 	if err != nil {
 		return err
 	}
@@ -392,7 +398,9 @@ func (r *scriptRun) sendOutput(stream *agentStream) error {
 		return permanentError{err}
 	}
 
-	stream.send(engine.RefreshLine{Output: &engine.RefreshOutput{Script: v.Refresh.Script, Began: r.began, Files: len(files), Bytes: total}})
+	stream.send(engine.RefreshLine{Output: &engine.RefreshOutput{
+		Script: v.Refresh.Script, Began: r.began, Files: len(files), Bytes: total, Incremental: v.Refresh.Incremental,
+	}})
 	if err := pack(stream, work, files, origin{Code: v.codeID(), Began: r.began}); err != nil {
 		r.process.app.log.add("usher: cannot send the script's output: " + oneLine(err.Error(), maxLine))
 		panic(http.ErrAbortHandler) // Only a response without its end tells the agent that the archive is incomplete.

@@ -56,11 +56,12 @@ func (r *Runner) refresh(ctx context.Context, j scheduler.Job, out io.Writer) sc
 	request := engine.RefreshRequest{
 		Document: j.App, Zone: cmp.Or(j.Zone, "UTC"), SecretsTag: engine.SecretsTag(r.View()),
 		TimeoutSeconds: int((j.Timeout + time.Minute).Seconds()), // It only matters if this agent hangs.
+		LastOutput:     cmp.Or(j.Output.Last(), engine.NoOutput),
 	}
 	err := engines[i].Refresh(ctx, request, out, func(o engine.RefreshOutput, archive io.Reader) error {
 		summary = describeOutput(o)
 		_, _ = fmt.Fprintln(out, "usher: "+summary)
-		if err := j.Output.Store(archive, o.Bytes, o.Began); err != nil {
+		if err := j.Output.Store(archive, o.Bytes, o.Began, o.Incremental); err != nil {
 			return fmt.Errorf("store the output: %w", err)
 		}
 		return nil

@@ -2,6 +2,7 @@ package files
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"path"
 	"slices"
@@ -50,9 +51,11 @@ func DeployDir(c *command.Call, dir, app string, describe func(files, dirs []str
 	if c.API.SettleDeployment(c.Ctx, app) {
 		fmt.Fprintln(c.Stderr, "undid the failed deployment first, so that a rollback skips it")
 	}
-	m := newMeter(c.Program, "copying to other nodes:", len(content), 0)
-	defer m.done()
-	done, err := c.API.DeployApp(c.Ctx, app, content, m.set)
+	done, err := ConfirmDiscard(c, func(ctx context.Context) (api.Published, error) {
+		m := newMeter(c.Program, "copying to other nodes:", len(content), 0)
+		defer m.done()
+		return c.API.DeployApp(ctx, app, content, m.set)
+	})
 	return done, command.ExplainInterrupt(err, "either all files were deployed, or none", "usher app list shows the last deployment")
 }
 

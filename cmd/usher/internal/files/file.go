@@ -73,11 +73,11 @@ func fileCommand(p *command.Program) *cli.Command {
 			{
 				Name: "copy", Usage: "copy a file or folder within a library, without transferring its contents",
 				ArgsUsage:   "LIBRARY/PATH[@REVISION] LIBRARY/PATH",
-				Description: aboutDestinations, Flags: []cli.Flag{dry()}, Action: p.Action(command.Exactly(2), fileCopy),
+				Description: aboutDestinations, Flags: []cli.Flag{dry(), command.YesFlag()}, Action: p.Action(command.Exactly(2), fileCopy),
 			},
 			{
 				Name: "move", Usage: "move or rename a file or folder within a library", ArgsUsage: "LIBRARY/PATH LIBRARY/PATH",
-				Description: aboutDestinations, Flags: []cli.Flag{dry()}, Action: p.Action(command.Exactly(2), fileMove),
+				Description: aboutDestinations, Flags: []cli.Flag{dry(), command.YesFlag()}, Action: p.Action(command.Exactly(2), fileMove),
 			},
 			{
 				Name: "restore", Usage: "restore a past version of a file, or a folder as it was at an earlier time",
@@ -306,16 +306,20 @@ func printPublished(o *output.Printer, out changeResult) {
 
 // changeFiles applies changes atomically, and shows the progress of their replication.
 func changeFiles(c *command.Call, library string, changes []api.FileChange) (api.Published, error) {
-	m := newMeter(c.Program, "copying to other nodes:", len(changes), 0)
-	done, err := c.API.ChangeFiles(c.Ctx, library, changes, m.set)
+	send := func(ctx context.Context) (api.Published, error) {
+		m := newMeter(c.Program, "copying to other nodes:", len(changes), 0)
+		defer m.done()
+		return c.API.ChangeFiles(ctx, library, changes, m.set)
+	}
+
+	done, err := ConfirmDiscard(c, send)
 	keeps := slices.ContainsFunc(changes, func(x api.FileChange) bool { return x.KeepDirectory })
 	if keeps && command.IsCode(err, api.CodeInvalid) && mayLackTrees(c) { // An older agent rejects the field.
 		for i := range changes {
 			changes[i].KeepDirectory = false
 		}
-		done, err = c.API.ChangeFiles(c.Ctx, library, changes, m.set)
+		done, err = send(c.Ctx)
 	}
-	m.done()
 	if c.Ctx.Err() != nil {
 		return done, command.Failed("usher file list "+library+" shows whether they did",
 			"interrupted while the changes were being committed: either all of them took effect, or none")

@@ -258,6 +258,7 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 			}
 		}
 	}
+	p.spareOutputs(c)
 	if len(w.files) == 0 && len(p.toDelete) > 0 {
 		return command.Failed("mount the directory; or delete the files with usher file remove "+output.ShellQuote(existing.String())+
 			" --recursive",
@@ -629,7 +630,7 @@ func (p uploadPlan) equal(now selection) *comparison {
 		delete(existing, folded)
 	}
 	for folded, f := range existing {
-		if !ignores(p.library, f.Path) && !isDirectory(*f) {
+		if !ignores(p.library, f.Path) && !isDirectory(*f) && !p.isOutput(f.Path) {
 			e.Others++
 			e.overtaken = e.overtaken || before[folded] == nil
 		}

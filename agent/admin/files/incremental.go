@@ -1,0 +1,104 @@
+package files
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/apps"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// The output of an incremental script is its user's only history, so no request discards it as a side effect. See ADR 0122.
+
+func withDiscard(r *rest.Route) {
+	rest.WithQuery(api.ParamDiscardOutput, "make the change even if an app's incremental script loses its output")(r)
+}
+
+// checkHistories refuses changes in the library of apps that end an incremental script or delete its output, unless the caller consents.
+func (h *handlers) checkHistories(c *rest.Call, changes []fsm.FileChange) error {
+	if consents, err := c.BoolParam(api.ParamDiscardOutput); consents || err != nil {
+		return err
+	}
+
+	v := c.Backend().View()
+	for _, change := range changes {
+		app, file, _ := strings.Cut(change.Path, "/")
+		deletesOutput := file == fsm.OutputFile && change.Deleted
+		if file != appSettings && !deletesOutput || !isPresent(v.AppOutput(app)) {
+			continue
+		}
+
+		f := appFolderIn(v, app)
+		was, err := h.isIncremental(c, f, f.present())
+		if err != nil {
+			return err
+		}
+		if !was || f.isRemovedBy(changes) { // Whoever removes a whole app means its output too.
+			continue
+		}
+
+		stays, err := h.isIncremental(c, f, []fsm.FileChange{change})
+		if err != nil {
+			return err
+		}
+		if !stays {
+			return discardsOutput(app, deletesOutput)
+		}
+	}
+	return nil
+}
+
+func discardsOutput(app string, isDeletion bool) *api.Problem {
+	cause := "the new " + appSettings + " lacks refresh.incremental"
+	if isDeletion {
+		cause = "this deletes " + fsm.OutputFile
+	}
+	return rest.NewProblem(http.StatusConflict, api.CodeDiscardsOutput,
+		cause+", so app "+app+" would lose the output that its script has collected",
+		"nothing was changed; if you want this, confirm it in a current usher command, or add ?"+api.ParamDiscardOutput+" to the request")
+}
+
+// isIncremental reports whether some files of an app include settings with refresh.incremental.
+func (h *handlers) isIncremental(c *rest.Call, f appFolder, files []fsm.FileChange) (bool, error) {
+	i := slices.IndexFunc(files, func(x fsm.FileChange) bool { return x.Path == f.name+"/"+appSettings && !x.Deleted })
+	if i < 0 {
+		return false, nil
+	}
+
+	text, err := h.readSettings(c, f.library, files[i])
+	declared, _, _ := apps.DeclaredRefresh(text, func(string) bool { return true }) // refreshIn refuses invalid settings.
+	return declared != nil && declared.Incremental, err
+}
+
+// present returns the files that the folder has now.
+func (f appFolder) present() []fsm.FileChange {
+	return f.view.FilesAt(f.library, f.name, f.view.Revision())
+}
+
+// isRemovedBy reports whether changes delete all of an app's code.
+func (f appFolder) isRemovedBy(changes []fsm.FileChange) bool {
+	left := len(f.changesTo(nil))
+	for _, change := range changes {
+		if change.Deleted && strings.HasPrefix(change.Path, f.name+"/") && !isOutput(change.Path) {
+			left--
+		}
+	}
+	return left <= 0
+}
+
+// keepingHistory returns the files of a rollback without their earlier output, if the app's script is incremental before and after it.
+func (h *handlers) keepingHistory(c *rest.Call, f appFolder, code []fsm.FileChange) ([]fsm.FileChange, error) {
+	if f.view.RefreshTask(f.name) == nil {
+		return code, nil
+	}
+
+	for _, files := range [][]fsm.FileChange{f.present(), code} {
+		if is, err := h.isIncremental(c, f, files); !is {
+			return code, err
+		}
+	}
+	return slices.DeleteFunc(code, func(x fsm.FileChange) bool { return isOutput(x.Path) }), nil
+}

@@ -97,6 +97,8 @@ type AppVersion struct {
 	Processes int       `json:"processes"`
 	Users     int       `json:"users"`
 	Started   time.Time `json:"started"` // of the oldest of them
+
+	Data time.Time `json:"data,omitzero"` // the time of the script's output that they have
 }
 
 // Apps is the response to GET /v1/apps.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -44,6 +45,8 @@ var (
 type app struct {
 	name string
 	log  appLog
+
+	exchanging sync.Mutex // held while its processes get new output, and taken before Server.mu; see finishStart
 
 	versions []*version // oldest first; those before the last one that started are dropped
 	awaiting *version   // the newest code, while it lacks the output of its script; see receive
@@ -160,8 +163,11 @@ type process struct {
 	active     time.Time     // when it last received data or computed
 	received   atomic.Bool   // it has received data since the last measurement; the lock does not guard this
 
-	modified map[int64]bool  // the Unix times of the files in its copy
-	public   map[string]bool // the paths that a static app serves
+	modified atomic.Pointer[map[int64]bool] // the Unix times of the files in its copy; the lock does not guard this
+	public   map[string]bool                // the paths that a static app serves
+
+	follows *version // the later version whose output it has got, or nil; see runs
+	live    liveCopy
 
 	cursor    string    // the cursor to pass in the next GET sessions to this process
 	pollAfter time.Time // if the process does not offer GET sessions, when to try again
@@ -263,7 +269,7 @@ func (a *app) users(now time.Time) map[*process]int {
 
 // current returns the processes of a version that accept new sessions.
 func (a *app) current(v *version) []*process {
-	return slices.DeleteFunc(slices.Clone(a.processes), func(p *process) bool { return p.version != v || p.outdated })
+	return slices.DeleteFunc(slices.Clone(a.processes), func(p *process) bool { return p.runs() != v || p.outdated })
 }
 
 func (a *app) newest() *version { return a.versions[len(a.versions)-1] }
@@ -273,7 +279,7 @@ func (a *app) newest() *version { return a.versions[len(a.versions)-1] }
 func (a *app) serving() (unbuilt *version) {
 	for _, p := range a.processes {
 		if p.ready && !p.outdated {
-			return p.version
+			return p.runs()
 		}
 	}
 	for _, v := range slices.Backward(a.versions) {
@@ -376,7 +382,7 @@ func (a *app) add(v *version) {
 // number is lower than before. It ends the outdated processes that are not ready yet.
 func (a *app) outdate(before int) {
 	for _, p := range slices.Clone(a.processes) {
-		i := slices.Index(a.versions, p.version)
+		i := slices.Index(a.versions, p.runs())
 		if p.outdated = p.outdated || i < 0 || i == 0 && p.number < before; p.outdated && !p.ready {
 			a.end(p, errUnused, time.Time{})
 		}
@@ -385,8 +391,14 @@ func (a *app) outdate(before int) {
 
 // started records that a process is ready, which completes a deployment or reload.
 func (a *app) started(p *process) {
+	p.ready = true
+	a.accept(p)
+}
+
+// accept makes the version that has started in a process the one that serves.
+func (a *app) accept(p *process) {
 	v := p.version
-	p.ready, v.failure, v.failures, v.retryAt = true, "", 0, time.Time{}
+	v.failure, v.failures, v.retryAt = "", 0, time.Time{}
 	a.interrupted, v.worked = false, true
 	replaces := a.versions[0] != v
 	// Drop the older versions. outdate then ends their processes that are still starting.

@@ -114,10 +114,11 @@ func (a *app) running(now time.Time) (all []api.AppVersion) {
 
 	for _, p := range where(slices.Concat(a.processes, stopping), func(p *process) bool { return p.ready }) {
 		outdated := p.outdated || p.ended != nil
-		i := slices.IndexFunc(all, func(v api.AppVersion) bool { return v.Version == p.version.id && v.Outdated == outdated })
+		runs := p.runs()
+		i := slices.IndexFunc(all, func(v api.AppVersion) bool { return v.Version == runs.id && v.Outdated == outdated })
 		if i < 0 {
 			i = len(all)
-			all = append(all, api.AppVersion{Version: p.version.id, Outdated: outdated, Started: p.started.UTC()})
+			all = append(all, api.AppVersion{Version: runs.id, Outdated: outdated, Started: p.started.UTC(), Data: runs.output.Began})
 		}
 
 		all[i].Processes++

@@ -125,7 +125,7 @@ func (s *Server) run(ctx context.Context, p *process) {
 	log := s.o.Log.With().Str(logs.Document, p.app.name).Str("version", p.version.id).Int("process", p.number).Logger()
 	log.Info().Msg("starting a process")
 	out.note("starting version " + p.version.id)
-	defer s.remove(p.dir)
+	defer s.removeCopy(p)
 	defer s.releasePort(p)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -345,11 +345,7 @@ func (s *Server) watch(ctx context.Context, p *process) {
 	}
 	// Measure the probe's cost before any user arrives. Their work would count as its cost, and suspend the probes for minutes.
 	responded := s.probe(ctx, p)
-	s.update(func() {
-		if p.ended == nil && ctx.Err() == nil {
-			p.app.started(p)
-		}
-	})
+	s.finishStart(ctx, p)
 	s.probeUntilEnd(ctx, p, responded)
 }
 

@@ -308,6 +308,11 @@ func (s *Server) admit(v *visit, now time.Time) error {
 
 // leaves reports whether a visit takes its session away from its process.
 func (v *visit) leaves(u *session, now time.Time) bool {
+	// A report's process has no state to lose, and a page that polls its data wants the newest.
+	if p := u.process; p != nil && p.outdated && p.version.isReport() {
+		return true
+	}
+
 	if !u.isOutdatedClient() {
 		// Chromium marks the page that follows a form's redirect like a reload.
 		return v.page && u.leaves(v.reload() && !u.submits, v.inside(), now)
@@ -391,7 +396,7 @@ func (v *visit) rewrite(out *http.Request) {
 		out.Header.Set(headerPrefix, v.prefix)
 	}
 	// A file's time goes back in a rollback, so the browser's copy of a file from another version can be both newer and wrong.
-	if since, err := http.ParseTime(out.Header.Get("If-Modified-Since")); err == nil && !v.process.modified[since.Unix()] {
+	if since, err := http.ParseTime(out.Header.Get("If-Modified-Since")); err == nil && !v.process.hasFileOf(since) {
 		out.Header.Del("If-Modified-Since")
 	}
 	if !v.socket() { // Allow only WebSocket upgrades. After an upgrade to another protocol, a user could request any path.
@@ -445,7 +450,7 @@ func (s *Server) rewriteLocation(resp *http.Response, v *visit) {
 // limitCaching makes browsers check the app's own files before they reuse them. Otherwise they would keep an old file for a tenth of
 // its age, and miss deployments.
 func (v *visit) limitCaching(h http.Header) {
-	if at, err := http.ParseTime(h.Get("Last-Modified")); err == nil && v.process.modified[at.Unix()] && h.Get("Cache-Control") == "" {
+	if at, err := http.ParseTime(h.Get("Last-Modified")); err == nil && v.process.hasFileOf(at) && h.Get("Cache-Control") == "" {
 		h.Set("Cache-Control", "no-cache")
 	}
 }

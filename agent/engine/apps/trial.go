@@ -112,7 +112,7 @@ func (s *Server) dropVersions(name string) engine.Trial {
 		if a.problem != "" || a.awaiting != nil {
 			a.versions = nil
 		}
-		dropped := func(p *process) bool { return !slices.Contains(a.versions, p.version) }
+		dropped := func(p *process) bool { return !slices.Contains(a.versions, p.runs()) }
 		for _, p := range where(a.processes, dropped) {
 			a.end(p, errUnused, time.Now())
 		}
@@ -148,7 +148,7 @@ func (s *Server) advanceTrials(a *app) {
 		switch p := t.process; {
 		case t.State != api.TrialStarting, p != nil && !p.ready && p.ended == nil:
 		case p != nil && p.ready:
-			t.State, t.Detail, t.Warning = api.TrialReady, p.kept, p.warning
+			t.State, t.Detail, t.Warning = api.TrialReady, cmp.Or(p.kept, p.version.liveLimit()), p.warning
 		case p != nil && !errors.Is(p.ended, errUnused):
 			t.State, t.Detail = api.TrialFailed, oneLine(p.ended.Error(), maxLine)
 		case a.unloaded:

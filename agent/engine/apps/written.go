@@ -62,31 +62,52 @@ func (s *Server) copyListed(p *process, work string, files []file) error {
 	if err := cmp.Or(os.MkdirAll(work, 0o700), os.CopyFS(filepath.Dir(work), launchersInR)); err != nil {
 		return err
 	}
-	readOnly, _ := glob.ParsePatterns(p.version.ReadOnly) // parseSettings has validated them.
-	p.modified = map[int64]bool{}
-	for _, f := range files {
-		if p.modified[f.ModTime().Unix()] = true; p.version.keepsData() { // installCode copies the files later.
-			continue
+
+	p.noteTimes(files)
+	if !p.version.keepsData() { // Otherwise installCode copies the files later.
+		if err := s.placeFiles(p.version, work, filepath.Join(p.dir, readOnlyDir), files); err != nil {
+			return err
 		}
-		from, to, mode := filepath.Join(p.version.dir, f.path), filepath.Join(work, f.path), 0o666|f.Mode()&0o100
+	}
+
+	for _, dir := range s.sharedFolders() {
+		// Windows needs a privilege for links, and most apps can do without them.
+		if err := os.Symlink(dir, filepath.Join(work, "..", filepath.Base(dir))); err != nil {
+			p.app.log.add("usher: a shared folder is not available: " + oneLine(err.Error(), maxLine))
+		}
+	}
+	return nil
+}
+
+// noteTimes records the modification times of the files that a process has been given.
+func (p *process) noteTimes(files []file) {
+	times := map[int64]bool{}
+	for _, f := range files {
+		times[f.ModTime().Unix()] = true
+	}
+	p.modified.Store(&times)
+}
+
+// hasFileOf reports whether a process has been given a file with a modification time.
+func (p *process) hasFileOf(at time.Time) bool { return (*p.modified.Load())[at.Unix()] }
+
+// placeFiles copies some of a version's files to work. Those that are read-only become links to files in targets, if possible.
+func (s *Server) placeFiles(v *version, work, targets string, files []file) error {
+	readOnly, _ := glob.ParsePatterns(v.ReadOnly) // parseSettings has validated them.
+	for _, f := range files {
+		from, to, mode := filepath.Join(v.dir, f.path), filepath.Join(work, f.path), 0o666|f.Mode()&0o100
 		if err := os.MkdirAll(filepath.Dir(to), 0o777); err != nil { //nolint:gosec // The app may copy it, with its mode, to its data.
 			return err
 		}
 		if readOnly.Selects(f.path) {
 			mode &^= 0o222
 			// The targets keep their paths, because programs resolve a link and then look for related files, such as a shapefile's.
-			if s.canShare() && share(to, from, filepath.Join(work, "..", readOnlyDir, f.path), mode) == nil {
+			if s.canShare() && share(to, from, filepath.Join(targets, f.path), mode) == nil {
 				continue
 			}
 		}
 		if err := cmp.Or(clone(to, from, mode), os.Chtimes(to, f.ModTime(), f.ModTime())); err != nil {
 			return err
-		}
-	}
-	for _, dir := range s.sharedFolders() {
-		// Windows needs a privilege for links, and most apps can do without them.
-		if err := os.Symlink(dir, filepath.Join(work, "..", filepath.Base(dir))); err != nil {
-			p.app.log.add("usher: a shared folder is not available: " + oneLine(err.Error(), maxLine))
 		}
 	}
 	return nil

@@ -85,6 +85,7 @@ func list(c *command.Call) error {
 	return c.PrintState(l, l.Meta, func(o *output.Printer) {
 		var rows, running, engines [][]string
 		var failures []string
+		withData := slices.ContainsFunc(l.Items, hasScript)
 		for _, a := range l.Items {
 			var versions []string
 			processes, users, cpu := 0, 0, 0
@@ -99,7 +100,7 @@ func list(c *command.Call) error {
 			}
 			// Its own row says enough about an app whose processes are current.
 			if slices.ContainsFunc(a.Nodes, hasOutdated) {
-				for _, row := range runningRows(c, a) {
+				for _, row := range runningRows(c, a, withData) {
 					running = append(running, append([]string{a.Name}, row...))
 				}
 			}
@@ -116,7 +117,7 @@ func list(c *command.Call) error {
 		o.Table([]string{"APP", "VERSION", "PROCESSES", "USERS", "CPU", "DEPLOYED", "BY", "ADDRESS", "ACCESS"}, rows)
 		printRefreshes(c, o, l.Items...)
 		o.Line("")
-		o.Section(append([]string{"APP"}, runningHead()...), running)
+		o.Section(append([]string{"APP"}, runningHead(withData)...), running)
 		o.Section([]string{"NODE", "ISOLATION"}, engines)
 		if len(l.Without) > 0 {
 			o.Line("%s", withoutEngine(l))

@@ -79,6 +79,10 @@ func deploy(c *command.Call) error {
 		fmt.Fprintf(c.Stderr, "%s already has these files\n", name)
 	}
 
+	if engine.OpenPagesKeepData(os.DirFS(dir)) {
+		fmt.Fprintln(c.Stderr, "note: open pages keep their data after a run; if the app rereads its files, add live: true to refresh")
+	}
+
 	try := func() error {
 		remedy := "correct it and deploy again, or run usher app rollback " + output.ShellQuote(name)
 		if done.Run != "" && done.Files == 0 { // A rollback would undo a deployment that has worked.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -21,24 +22,42 @@ func author(d api.Deployment) string {
 	return d.By
 }
 
-func runningHead() []string {
-	return []string{"VERSION", "NODE", "STATE", "PROCESSES", "USERS", "STARTED"}
+func hasScript(a api.App) bool { return a.Refresh != nil }
+
+func runningHead(withData bool) []string {
+	head := []string{"VERSION", "NODE", "STATE", "PROCESSES", "USERS", "STARTED"}
+	if withData {
+		head = append(head, "DATA OF")
+	}
+	return head
 }
 
 // runningRows describes the versions of an app that run on each node.
-func runningRows(c *command.Call, a api.App) (rows [][]string) {
+func runningRows(c *command.Call, a api.App, withData bool) (rows [][]string) {
 	for _, n := range a.Nodes {
 		for _, v := range n.Running {
 			state := "current"
 			if v.Outdated {
 				state = "outdated"
 			}
-			rows = append(rows, []string{
+
+			row := []string{
 				v.Version, output.NodeName(n.Node), state, strconv.Itoa(v.Processes), strconv.Itoa(v.Users), c.RelativeTime(v.Started),
-			})
+			}
+			if withData {
+				row = append(row, timeOrEmpty(v.Data))
+			}
+			rows = append(rows, row)
 		}
 	}
 	return rows
+}
+
+func timeOrEmpty(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return output.Time(t)
 }
 
 func show(c *command.Call) error {
@@ -49,18 +68,15 @@ func show(c *command.Call) error {
 	return c.PrintState(a, a.Meta, func(o *output.Printer) {
 		var rows [][]string
 		for _, d := range a.Deployments {
-			row := []string{"", output.Time(d.At), author(d), cmp.Or(d.Result, "unknown"), ""}
+			row := []string{"", output.Time(d.At), author(d), cmp.Or(d.Result, "unknown"), timeOrEmpty(d.Data)}
 			if d.Number != 0 {
 				row[0] = strconv.Itoa(d.Number)
-			}
-			if !d.Data.IsZero() {
-				row[4] = output.Time(d.Data)
 			}
 			rows = append(rows, row)
 		}
 		o.Facts("app", a.Name, "address", a.URL, "access", output.Audience(a.OpenTo))
 		o.Line("")
-		o.Section(runningHead(), runningRows(c, a))
+		o.Section(runningHead(hasScript(a)), runningRows(c, a, hasScript(a)))
 		o.Table([]string{"NUMBER", "DEPLOYED", "BY", "RESULT", "DATA AS OF"}, rows)
 		printRefreshes(c, o, a)
 		o.Missing(a.Missing)

@@ -65,7 +65,7 @@ func (l *Libraries) Upload(library uint64, from io.Reader, size int64) (fsm.Cont
 		return fsm.Content{}, 0, err
 	}
 	defer in.Close()
-	if _, err := io.CopyBuffer(struct{ io.Writer }{in}, struct{ io.Reader }{from}, make([]byte, readBuffer)); err != nil {
+	if err := content.Copy(in, from); err != nil {
 		return fsm.Content{}, 0, err
 	}
 	f.Retain(in.Named(), r.protect)

@@ -24,6 +24,7 @@ const (
 	scanEvery   = 5 * time.Second // a change that the agent reports causes an earlier scan
 	settleTime  = time.Second     // how long a folder must be unchanged before it is copied
 	copyRetry   = time.Minute
+	leastPause  = 50 * time.Millisecond // between two scans
 	maxAppFiles = 100_000
 	maxAppBytes = 4 << 30
 )
@@ -123,14 +124,27 @@ func (c *scanner) run() {
 		c.scanData()
 		c.sweep()
 		c.sweepPackages()
-		c.update(func() { c.scanned = began })
+
+		next := scanEvery
+		c.update(func() {
+			c.scanned = began
+			for _, a := range c.apps {
+				c.advanceTrials(a) // They wait for a scan.
+				if a.updating {
+					next = settleTime
+				}
+			}
+		})
 		c.repairData()
 		c.scanWritten()
-		if cadence.Sleep(c.ctx, settleTime) != nil {
+
+		// However often scans are requested, short ones take only a tenth of the time.
+		pause := min(max(10*time.Since(began), leastPause), settleTime)
+		if cadence.Sleep(c.ctx, pause) != nil {
 			return
 		}
 		select {
-		case <-time.After(scanEvery - settleTime):
+		case <-time.After(next - pause):
 		case <-c.wake:
 		case <-c.ctx.Done():
 			return
@@ -199,7 +213,8 @@ func (c *scanner) examine(name string) bool {
 
 	// New output need not settle, because the library replaces that one file atomically.
 	changedSinceCopy := f != nil && f.copied && !sameFiles(f.files, files)
-	if changedSinceCopy && sameFiles(withoutArchive(f.files), withoutArchive(files)) {
+	hasNewOutput := changedSinceCopy && sameFiles(withoutArchive(f.files), withoutArchive(files))
+	if hasNewOutput {
 		f = &folder{files: files}
 		c.folders[name] = f
 	}
@@ -213,6 +228,9 @@ func (c *scanner) examine(name string) bool {
 		return true
 	case c.incomplete(name):
 		err = errChanged
+		if hasNewOutput { // The agent announces a file just before it marks the folder as complete.
+			c.requestScan()
+		}
 	default:
 		err = c.deploy(a, f)
 	}
@@ -226,7 +244,6 @@ func (c *scanner) record(a *app, err error) {
 	problem, was := "", ""
 	if errors.Is(err, errChanged) {
 		c.locked(func() { a.updating = true })
-		c.requestScan()
 		return
 	} else if err != nil {
 		problem = oneLine(err.Error(), maxLine)
@@ -268,7 +285,12 @@ func (c *scanner) deploy(a *app, f *folder) error {
 		return err
 	}
 	f.copied = true
-	c.locked(func() { a.receive(v) })
+	c.update(func() {
+		a.receive(v)
+		if v.Refresh != nil { // New output does not wait for maintain.
+			c.adjust(a, time.Now())
+		}
+	})
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"sync"
 )
 
 // BlockSize is the size of a block in bytes. A file's last block may be shorter.
@@ -108,11 +109,22 @@ func (h *Hasher) Blocks() Blocks { return h.sums }
 // ErrChanged means that a file changed while it was read.
 var ErrChanged = errors.New("the file changed while it was read: it is still being written")
 
+// buffers saves an allocation that costs more than copying a small file.
+var buffers = sync.Pool{New: func() any { return new([256 << 10]byte) }}
+
+// Copy is like io.Copy, but always copies through a large buffer.
+func Copy(to io.Writer, from io.Reader) error {
+	buf := buffers.Get().(*[256 << 10]byte)
+	defer buffers.Put(buf)
+
+	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, buf[:])
+	return err
+}
+
 // Sum reads r to the end and returns the ID and size of its content.
 func Sum(r io.Reader) (ID, int64, error) {
 	h := New()
-	buf := make([]byte, 256<<10)
-	if _, err := io.CopyBuffer(struct{ io.Writer }{h}, struct{ io.Reader }{r}, buf); err != nil {
+	if err := Copy(h, r); err != nil {
 		return ID{}, 0, err
 	}
 	return h.ID(), h.Size(), nil

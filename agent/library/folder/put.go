@@ -328,9 +328,6 @@ func (f *Folder) take(from, name string, id content.ID) error {
 	return nil
 }
 
-// copyStep is the number of bytes copied between checks for Interrupt.
-const copyStep = 256 << 20
-
 // copyArrived is copyContent for a caller that holds f.mu. Content in incoming was verified when it arrived, and no program can have
 // changed it, so its copy is not hashed again.
 func (f *Folder) copyArrived(id content.ID, name string) error {
@@ -372,7 +369,10 @@ func (f *Folder) copyFile(from *os.File, id content.ID, name string) error {
 		return err
 	}
 	for err == nil { // The kernel does the copying, and shares blocks if the file system can.
-		if _, err = io.CopyN(to, from, copyStep); f.interrupted.Load() {
+		if _, err = io.CopyN(to, from, writeOutEvery); err == nil {
+			startWriteOut(to)
+		}
+		if f.interrupted.Load() {
 			err = errInterrupted
 		}
 	}

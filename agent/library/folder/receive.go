@@ -20,6 +20,7 @@ const (
 	bufferSize      = 256 << 10
 	syncAlone       = 1 << 20   // files of at least this size are synced individually, smaller ones in batches
 	syncTogether    = 16        // for this many files or more, syncing the whole file system is faster
+	writeOutEvery   = 8 << 20   // bytes after which the disk begins to write them, so that the final sync has less to wait for
 	checkSpaceEvery = 64 << 20  // bytes between checks of the free space, which other programs also use
 	leastFree       = 256 << 20 // bytes that stay free on the disk
 	leastShare      = 50        // at least a fiftieth of the disk also stays free
@@ -130,6 +131,10 @@ func (in *Incoming) Write(p []byte) (int, error) {
 
 // wrote takes the result of writing size bytes, and returns a *SpaceError if the disk is full or nearly full.
 func (in *Incoming) wrote(n, size int, err error) error {
+	if in.since%writeOutEvery+int64(n) >= writeOutEvery {
+		startWriteOut(in.file)
+	}
+
 	if in.since += int64(n); err == nil && in.since >= checkSpaceEvery {
 		in.since = 0
 		err = in.f.checkSpace(1)

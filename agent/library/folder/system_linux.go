@@ -95,6 +95,12 @@ func setLease(file *os.File, kind int) error {
 	return errors.Join(closed, err)
 }
 
+// startWriteOut makes the kernel begin to write a file's changes, and replaces no sync. It must not wait for the result, because it
+// would then consume the error that the sync has to report.
+func startWriteOut(file *os.File) {
+	_ = unix.SyncFileRange(int(file.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE)
+}
+
 // syncSystem syncs the whole file system that contains dir.
 func syncSystem(dir string) error {
 	d, err := os.Open(dir)

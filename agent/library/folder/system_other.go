@@ -21,6 +21,8 @@ func isReadOnly(string) bool { return false }
 // delayWriters does nothing, because only Linux can make a writer wait instead of fail.
 func delayWriters(context.Context, *os.File) (admit func() bool) { return func() bool { return false } }
 
+func startWriteOut(*os.File) {}
+
 func syncSystem(string) error { return errors.ErrUnsupported }
 
 // createdAt returns the zero time, because programs can set a file's time of creation on this system.

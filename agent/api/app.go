@@ -28,9 +28,10 @@ type App struct {
 // AppRefresh is the state of the script that refreshes an app's data. The time of data is when the script that wrote it began.
 type AppRefresh struct {
 	Task    string    `json:"task"`
-	Served  time.Time `json:"served,omitzero"` // the time of the oldest data that a node gives to new users; absent if none has any
-	Newest  time.Time `json:"newest,omitzero"` // the time of the latest output
-	Running bool      `json:"running"`         // a run is waiting or in progress
+	Served  time.Time `json:"served,omitzero"`   // the time of the oldest data that a node gives to new users; absent if none has any
+	Newest  time.Time `json:"newest,omitzero"`   // the time of the latest output
+	Running bool      `json:"running"`           // a run is waiting or in progress
+	Waiting bool      `json:"waiting,omitempty"` // that run waits for a node, or for its next attempt
 	Paused  bool      `json:"paused"`
 	Next    time.Time `json:"next,omitzero"` // absent while it is paused
 

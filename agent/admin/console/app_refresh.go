@@ -37,6 +37,8 @@ func (v *request) servedData(r *api.AppRefresh) cell {
 
 func (v *request) lastRefresh(r *api.AppRefresh) cell {
 	switch {
+	case r.Waiting:
+		return cell{Badge: badge{"warn", "wait", v.T("waiting")}}
 	case r.Running:
 		return cell{Badge: badge{"on", "on", v.T("running")}}
 	case r.Last == nil:

@@ -99,6 +99,8 @@ func refreshOf(v fsm.View, a api.App, now time.Time) *api.AppRefresh {
 		Task: task.Name, Running: len(v.OpenOf(task.Name)) > 0, Paused: task.Paused || fsm.SchedulerPause.In(v) != "",
 		Last: lastRun(v, task.Name),
 	}
+	hasBegun := func(o *fsm.Occurrence) bool { return o.State != fsm.OccurrencePending }
+	out.Waiting = out.Running && !slices.ContainsFunc(v.OpenOf(task.Name), hasBegun)
 	if next := scheduler.Next(*task, now, 1); len(next) > 0 && !out.Paused {
 		out.Next = next[0]
 	}

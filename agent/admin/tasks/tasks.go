@@ -203,6 +203,9 @@ func (h *handlers) resumeTask(c *rest.Call, _ api.Nothing) (api.Task, error) {
 }
 
 func (h *handlers) runTask(c *rest.Call, in api.Run) (api.Occurrence, error) {
+	if err := checkValues(c, in); err != nil {
+		return api.Occurrence{}, err
+	}
 	if in.Node != "" {
 		return h.runTaskOn(c, in)
 	}
@@ -214,6 +217,15 @@ func triggerTask(c *rest.Call, in api.Run) (api.Occurrence, error) {
 		return api.Occurrence{}, rest.Invalid("a trigger cannot specify a node", "leave it out")
 	}
 	return requestRun(c, &fsm.RequestRun{Task: taskName(c), Values: fsm.PairsOf(in.Values), External: true})
+}
+
+// checkValues refuses values for the script of an app, which would run without them.
+func checkValues(c *rest.Call, in api.Run) error {
+	app := c.Backend().View().RefreshedApp(taskName(c))
+	if len(in.Values) == 0 || app == "" || !c.Caller.Scope.IncludesApp(app) {
+		return nil
+	}
+	return rest.Invalid("task "+taskName(c)+" runs the script of an app, which gets no values", "leave them out")
 }
 
 func requestRun(c *rest.Call, cmd *fsm.RequestRun) (api.Occurrence, error) {

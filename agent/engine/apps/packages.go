@@ -273,17 +273,8 @@ func (k *packages) steps(o buildOptions, interpreter, tool string) (steps []step
 // use makes a process's command find the packages first.
 func (k *packages) use(cmd *exec.Cmd) {
 	target := filepath.Join(k.dir, "packages")
-	prepend := func(name, dir string) {
-		value := dir
-		for _, variable := range cmd.Env {
-			if key, old, _ := strings.Cut(variable, "="); strings.EqualFold(key, name) && old != "" {
-				value = dir + string(os.PathListSeparator) + old
-			}
-		}
-		cmd.Env = append(cmd.Env, name+"="+value)
-	}
 	if k.lock == renvLock {
-		prepend("R_LIBS", target)
+		prependPath(cmd, "R_LIBS", target)
 		return
 	}
 	bin, program := filepath.Join(target, "bin"), filepath.Base(cmd.Args[0])
@@ -296,6 +287,17 @@ func (k *packages) use(cmd *exec.Cmd) {
 	if name, err := exec.LookPath(filepath.Join(bin, program)); err == nil {
 		cmd.Args[0] = name
 	}
-	prepend("PATH", bin)
+	prependPath(cmd, "PATH", bin)
 	cmd.Env = append(cmd.Env, "VIRTUAL_ENV="+target)
+}
+
+// prependPath puts a directory first in one of a command's lists of paths.
+func prependPath(cmd *exec.Cmd, name, dir string) {
+	value := dir
+	for _, variable := range cmd.Env {
+		if key, old, _ := strings.Cut(variable, "="); strings.EqualFold(key, name) && old != "" {
+			value = dir + string(os.PathListSeparator) + old
+		}
+	}
+	cmd.Env = append(cmd.Env, name+"="+value)
 }

@@ -190,7 +190,7 @@ func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 		Transport: transport, ErrorLog: logs.Std(s.o.Log, zerolog.DebugLevel),
 		ModifyResponse: func(resp *http.Response) error {
 			s.rewriteLocation(resp, v)
-			v.limitCaching(resp.Header)
+			v.limitCaching(resp)
 			if v.page || v.form {
 				redirects := resp.Header.Get("Location") != ""
 				s.locked(func() { v.session.submits = redirects && (v.form || v.session.submits) })
@@ -449,8 +449,16 @@ func (s *Server) rewriteLocation(resp *http.Response, v *visit) {
 
 // limitCaching makes browsers check the app's own files before they reuse them. Otherwise they would keep an old file for a tenth of
 // its age, and miss deployments.
-func (v *visit) limitCaching(h http.Header) {
-	if at, err := http.ParseTime(h.Get("Last-Modified")); err == nil && v.process.hasFileOf(at) && h.Get("Cache-Control") == "" {
+func (v *visit) limitCaching(resp *http.Response) {
+	h := resp.Header
+	modified := h.Get("Last-Modified")
+
+	// Shiny's 304 has no time. Without a header from here, the door's would replace the one that the browser has stored.
+	if resp.StatusCode == http.StatusNotModified {
+		modified = cmp.Or(modified, v.Header.Get("If-Modified-Since"))
+	}
+
+	if at, err := http.ParseTime(modified); err == nil && v.process.hasFileOf(at) && h.Get("Cache-Control") == "" {
 		h.Set("Cache-Control", "no-cache")
 	}
 }

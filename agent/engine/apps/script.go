@@ -237,7 +237,7 @@ func (r *scriptRun) copyCode() ([]file, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := r.copyListed(p, r.work, withoutOutput(files)); err != nil {
+	if err := r.copyListed(p, r.work, withoutCaches(withoutOutput(files))); err != nil {
 		return nil, err
 	}
 
@@ -291,6 +291,9 @@ func (r *scriptRun) command(ctx context.Context, zone string) (*exec.Cmd, superv
 	if k := runner.packages; k != nil {
 		read = append(read, k.dir)
 		k.use(cmd)
+	}
+	if err := prepareJupyter(cmd, filepath.Join(p.dir, "jupyter"), runner.packages, o.Sandbox != nil); err != nil {
+		return nil, o, fmt.Errorf("configure Jupyter: %w", err)
 	}
 	if o.Sandbox != nil {
 		o.Sandbox.Read = append(o.Sandbox.Read, read...)

@@ -71,7 +71,9 @@ func lastRefresh(c *command.Call, r *api.AppRefresh) string {
 	if r.Last != nil {
 		text = r.Last.State + " " + c.RelativeTime(r.Last.Ended)
 	}
-	if r.Running {
+	if r.Waiting {
+		text += "; one is waiting"
+	} else if r.Running {
 		text += "; one is in progress"
 	}
 	return text

@@ -47,6 +47,8 @@ type refreshCluster struct {
 	scriptFails, outputBreaks atomic.Bool
 	complete                  sync.Map // the texts of the runs whose script has exited with 0
 	starts                    atomic.Int32
+
+	options string // further keys of refresh; set before the first deployment
 }
 
 // appsHost is one node's engine, which may be down, or imitate a release without scripts.
@@ -54,20 +56,28 @@ type appsHost struct {
 	options apps.Options
 	engine  atomic.Pointer[apps.Server]
 	isOld   atomic.Bool
+
+	lacksOptions atomic.Bool // it runs scripts, but knows neither refresh.incremental nor refresh.live
 }
 
 func (h *appsHost) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e, call := h.engine.Load(), strings.TrimPrefix(r.URL.Path, engine.DefaultPrefix)
+	without := func(key string) {
+		report := httptest.NewRecorder()
+		e.ServeHTTP(report, r)
+		maps.Copy(w.Header(), report.Header())
+		w.Write(bytes.ReplaceAll(report.Body.Bytes(), []byte(key), []byte(`"unknown"`)))
+	}
+
 	switch {
 	case e == nil:
 		panic(http.ErrAbortHandler)
 	case h.isOld.Load() && call == "refresh":
 		http.NotFound(w, r)
 	case h.isOld.Load() && call == "load":
-		report := httptest.NewRecorder()
-		e.ServeHTTP(report, r)
-		maps.Copy(w.Header(), report.Header())
-		w.Write(bytes.ReplaceAll(report.Body.Bytes(), []byte(`"refreshes"`), []byte(`"unknown"`)))
+		without(`"refreshes"`)
+	case h.lacksOptions.Load() && call == "load":
+		without(`"refresh_options"`)
 	default:
 		e.ServeHTTP(w, r)
 	}
@@ -166,7 +176,11 @@ func (s *refreshCluster) program(ctx context.Context, t *testing.T, host *memnet
 		return err
 	}
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		io.WriteString(w, cmp.Or(text, code))
+		now := cmp.Or(read("output/first"), code)
+		if !strings.HasPrefix(now+" ", code+" ") || now != text && text != "" && !strings.Contains(s.options, "live") {
+			t.Errorf("a process of the code %s that began with %q now has %q, want it unchanged or live", code, text, now)
+		}
+		io.WriteString(w, now)
 		if r.URL.Path == "/stream" {
 			http.NewResponseController(w).Flush()
 			<-r.Context().Done()
@@ -180,7 +194,7 @@ func (s *refreshCluster) program(ctx context.Context, t *testing.T, host *memnet
 }
 
 func (s *refreshCluster) script(ctx context.Context, t *testing.T, dir, code string, out io.Writer) error {
-	if left, err := os.ReadDir(filepath.Join(dir, "output")); len(left) > 0 || err != nil {
+	if left, err := os.ReadDir(filepath.Join(dir, "output")); len(left) > 0 && s.options == "" || err != nil {
 		t.Errorf("the script found %v in output/ (%v), want an empty folder", left, err)
 	}
 	text := dataText(code, time.Now())
@@ -191,6 +205,10 @@ func (s *refreshCluster) script(ctx context.Context, t *testing.T, dir, code str
 
 	io.WriteString(out, "a confidential line\n")
 	write("first")
+	os.Remove(filepath.Join(dir, "output", "breaks"))
+	history := filepath.Join(dir, "output", "history")
+	rows, _ := os.ReadFile(history)
+	testkit.OK(t, os.WriteFile(history, append(rows, text+"\n"...), 0o600))
 	if err := cadence.Sleep(ctx, scriptTime); err != nil {
 		return err
 	}
@@ -210,6 +228,11 @@ func dataText(code string, began time.Time) string { return fmt.Sprint(code, " "
 // filesOf returns an app with some code and interval in the form that upload takes.
 func filesOf(code, every string) string {
 	return "main=" + code + ` r.py=script usher-app.yaml={"refresh":{"script":"r.py","every":"` + every + `"}}`
+}
+
+// filesOf is like the function filesOf, but adds the cluster's options.
+func (s *refreshCluster) filesOf(code, every string) string {
+	return strings.TrimSuffix(filesOf(code, every), "}}") + s.options + "}}"
 }
 
 // served returns what a new user gets from a node's engine, or "" after an error.
@@ -413,7 +436,7 @@ func TestInvalidRefreshChangesNothing(t *testing.T) {
 }
 
 // TestEveryProcessHasOneCompleteOutputOfItsOwnCode mixes everything that can happen to an app with a script. refreshCluster.program checks
-// each process, and checkReports the reported times.
+// each process, and checkReports the reported times. With every second seed, the script is incremental, and checkHistory counts its rows.
 func TestEveryProcessHasOneCompleteOutputOfItsOwnCode(t *testing.T) {
 	seeds := uint64(testtier.Size(2, 20))
 
@@ -429,7 +452,8 @@ func TestEveryProcessHasOneCompleteOutputOfItsOwnCode(t *testing.T) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			withRefreshCluster(t, func(t *testing.T, s *refreshCluster) {
 				r := rand.New(rand.NewPCG(seed, 122))
-				s.deploy(s.sales, "sales", filesOf("first", "45s"))
+				s.options = []string{"", incremental + live, "", incremental}[seed%4]
+				s.deploy(s.sales, "sales", s.filesOf("first", "45s"))
 				for step := range 40 {
 					s.disturb(r, step)
 					time.Sleep(time.Duration(r.IntN(7000)) * time.Millisecond)
@@ -440,8 +464,11 @@ func TestEveryProcessHasOneCompleteOutputOfItsOwnCode(t *testing.T) {
 				}
 
 				s.heal()
-				s.deploy(s.sales, "sales", filesOf("last", "24h"))
+				s.deploy(s.sales, "sales", s.filesOf("last", "24h"))
 				s.allServe("last")
+				if s.options != "" {
+					s.checkHistory()
+				}
 				starts.Add(uint64(s.starts.Load()))
 				finished.Add(1)
 			})
@@ -458,7 +485,7 @@ func (s *refreshCluster) disturb(r *rand.Rand, step int) {
 	switch action := r.IntN(14); action {
 	case 0, 1, 2, 3:
 		code := []string{"v", "v", "v", "failing"}[action] + fmt.Sprint(r.IntN(step+1))
-		_, err := s.sales.DeployApp(ctx, "sales", s.upload(s.sales, filesOf(code, "45s")), nil)
+		_, err := s.sales.DeployApp(ctx, "sales", s.upload(s.sales, s.filesOf(code, "45s")), nil)
 		s.T.Logf("%d: deploy %s: %v", step, code, err)
 	case 4, 5:
 		if a, err := s.sales.App(ctx, "sales"); err == nil {
@@ -466,7 +493,9 @@ func (s *refreshCluster) disturb(r *rand.Rand, step int) {
 			s.T.Logf("%d: roll back: %v", step, err)
 		}
 	case 6:
-		if _, err := s.sales.RemoveApp(ctx, "sales", api.AppRemoval{}, nil); err == nil {
+		if s.options != "" { // A removal would end the history.
+			s.putAndDelete(fmt.Sprint("put", step))
+		} else if _, err := s.sales.RemoveApp(ctx, "sales", api.AppRemoval{}, nil); err == nil {
 			time.Sleep(2 * scriptTime)
 			_, there := s.Node(1).Agent.View().AppOutput("sales").Present()
 			s.equal("output or a task after the removal", there || s.Node(1).Agent.View().Task(salesTask) != nil, false)
@@ -500,7 +529,7 @@ func (s *refreshCluster) withOldEngine(h *appsHost) {
 	defer h.isOld.Store(false)
 	time.Sleep(10 * time.Second)
 
-	_, err := s.sales.DeployApp(s.T.Context(), "sales", s.upload(s.sales, filesOf("refused", "46s")), nil)
+	_, err := s.sales.DeployApp(s.T.Context(), "sales", s.upload(s.sales, s.filesOf("refused", "46s")), nil)
 	if err == nil {
 		s.T.Error("a deployment succeeded beside an old engine, want it refused")
 	}
@@ -593,4 +622,26 @@ func (s *refreshCluster) footprint(n *Node) (f footprint) {
 	v := n.Agent.View()
 	f.rows = len(v.Occurrences(salesTask)) + len(v.AppOutput("sales").Versions()) + len(v.Deployments("sales"))
 	return f
+}
+
+func TestRunThatWaitsForANodeIsReportedAsWaitingAndTakesNoValues(t *testing.T) {
+	withRefreshCluster(t, func(t *testing.T, s *refreshCluster) {
+		ctx := t.Context()
+		s.deploy(s.sales, "sales", filesOf("one", "24h"))
+		time.Sleep(scriptTime)
+		state := func() string { r := s.app().Refresh; return fmt.Sprint(r.Running, r.Waiting) }
+		s.equal("running and waiting during the script", state(), "true false")
+		s.rest()
+
+		_, err := s.sales.RunTaskWith(ctx, salesTask, map[string]string{"day": "1"})
+		s.equal("a run with a value", problemCode(err), api.CodeInvalid)
+
+		for _, n := range s.Up() {
+			s.hosts[n].stop()
+		}
+		time.Sleep(time.Minute)
+		s.succeeds(s.sales.RunTask(ctx, salesTask))
+		time.Sleep(time.Minute)
+		s.equal("running and waiting without an engine", state(), "true true")
+	})
 }

@@ -201,6 +201,8 @@ func TestFilesKeepTheirTimesAndBrowsersStillNoticeChanges(t *testing.T) {
 		_, h := w.exchange("GET", "/a/www", "")
 		w.equal("time and caching", h.Get("Last-Modified")+" "+h.Get("Cache-Control"), at(1e9)+" no-cache")
 		w.has(w.get("ada", "/a/www", "If-Modified-Since", at(1e9)), "304")
+		_, h = w.exchange("GET", "/a/unchanged", "", "If-Modified-Since", at(1e9))
+		w.equal("the caching of a 304 without a time", h.Get("Cache-Control"), "no-cache")
 		w.has(w.get("ada", "/a/www", "If-Modified-Since", at(1e9+1)), "200 v1") // as after a rollback
 	})
 }

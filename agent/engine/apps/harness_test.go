@@ -217,6 +217,8 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	case path == "/www":
 		http.ServeFile(w, r, filepath.Join(f.cmd.Dir, "main"))
+	case path == "/unchanged": // like Shiny
+		w.WriteHeader(http.StatusNotModified)
 	case path == "/asset":
 		serveAsset(w, r)
 	case path == "/ws", path == "/websocket/":

@@ -11,6 +11,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -22,6 +24,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 	meter "github.com/ushercluster/usher/agent/engine/process"
+	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -39,11 +42,13 @@ type scriptServer struct {
 
 	cmd   *exec.Cmd // of the last script
 	rules *sandbox.Rules
+
+	published string // RefreshRequest.LastOutput
 }
 
 func withScriptServer(t *testing.T, test func(w *scriptServer)) {
 	withTestServer(t, func(inner *testServer) {
-		w := &scriptServer{testServer: inner}
+		w := &scriptServer{testServer: inner, published: engine.NoOutput}
 		w.o.system = w
 		w.restart()
 
@@ -90,7 +95,7 @@ func (w *scriptServer) refresh(script func(context.Context, string, io.Writer) e
 
 	w.script = script
 	var lines, archive bytes.Buffer
-	request := engine.RefreshRequest{Document: "a", Zone: "Europe/Berlin", SecretsTag: "t", TimeoutSeconds: 3600}
+	request := engine.RefreshRequest{Document: "a", Zone: "Europe/Berlin", SecretsTag: "t", TimeoutSeconds: 3600, LastOutput: w.published}
 	err := w.agent.Refresh(ctx, request, &lines, func(_ engine.RefreshOutput, r io.Reader) error {
 		_, err := io.Copy(&archive, r)
 		return err
@@ -101,6 +106,9 @@ func (w *scriptServer) refresh(script func(context.Context, string, io.Writer) e
 	}
 
 	w.deploy("a/"+fsm.OutputFile, archive.String())
+	id, _, err := content.Sum(&archive)
+	testkit.OK(w, err)
+	w.published = id.String()
 	return lines.String() + "succeeded"
 }
 
@@ -166,6 +174,9 @@ func TestRunLeavesOpenPagesOnTheirProcess(t *testing.T) {
 		w.refresh(writes("output/x", "2"))
 		w.wait(time.Minute)
 		w.echo(page)
+		w.equal("the data of the open page", w.get("u", "/a/file?name=output/x"), "200 1")
+		times := regexp.MustCompile(`"data":"[^"]+"`).FindAllString(w.api("GET", "versions", ""), -1)
+		w.equal("the different times of the running versions' data", len(slices.Compact(times)), 2)
 		w.has(w.page("u", "/a/count", "Cache-Control", "max-age=0"), "in process 2")
 	})
 }
@@ -307,5 +318,17 @@ func TestAppGetsTheEmptyDirectoriesOfItsLatestOutput(t *testing.T) {
 		for h, err := entries.Next(); err == nil; h, err = entries.Next() {
 			w.equal("the type of "+h.Name, h.Typeflag, byte(tar.TypeReg))
 		}
+	})
+}
+
+func TestOpenReportGetsTheNewestOutputAtEveryRequest(t *testing.T) {
+	withScriptServer(t, func(w *scriptServer) {
+		w.deploy("a/"+settingsFile, reportConfig, "a/r.py", "code")
+		w.refresh(writes("output/index.html", "page", "output/v.txt", "1"))
+		w.page("u", "/a/")
+
+		w.refresh(writes("output/index.html", "page", "output/v.txt", "2"))
+		w.wait(time.Second)
+		w.equal("what the page polls", w.get("u", "/a/v.txt"), "200 2")
 	})
 }

@@ -1,0 +1,138 @@
+package apps
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
+
+const liveApp = "refresh: {script: r.py, every: 1h, live: true}\n"
+
+// withOpenPage deploys an app whose output/x has the text "first", and keeps a page of the user u open in process 1.
+func withOpenPage(t *testing.T, settings string, test func(w *scriptServer)) {
+	withScriptServer(t, func(w *scriptServer) {
+		w.deploy("a/"+settingsFile, settings, "a/r.py", "code", "a/main", "one")
+		w.produce("first")
+		page := w.socket("u", "a")
+		defer page.CloseNow()
+
+		test(w)
+		w.echo(page)
+	})
+}
+
+// produce makes a run that writes a text into output/x, and waits until its output has been tried.
+func (w *scriptServer) produce(text string) {
+	w.Helper()
+	w.has(w.refresh(writes("output/x", text)), "succeeded")
+	w.wait(10 * time.Second)
+}
+
+func (w *scriptServer) dataOf(user string) string { return w.get(user, "/a/file?name=output/x") }
+
+// firstCopy returns the directory of the process that has the open page.
+func (w *scriptServer) firstCopy() string {
+	all, err := os.ReadDir(filepath.Join(w.o.StateDir, processesDir))
+	testkit.OK(w, err)
+	w.equal("the number of copies", len(all), 1)
+	return filepath.Join(w.o.StateDir, processesDir, all[0].Name())
+}
+
+func TestLiveProcessGetsEachOutputAndStaysCurrent(t *testing.T) {
+	for name, settings := range map[string]string{"copied": liveApp, "read-only": liveApp + "read_only: [output]"} {
+		t.Run(name, func(t *testing.T) {
+			withOpenPage(t, settings, func(w *scriptServer) {
+				w.refresh(writes("output/x", "second", "output/gone", "x"))
+				w.wait(10 * time.Second)
+
+				for run := range 2 * maxOutdated {
+					w.produce(fmt.Sprint(run))
+					w.equal("the data of the open page", w.dataOf("u"), fmt.Sprint("200 ", run))
+				}
+				w.equal("a file of an earlier output", w.get("u", "/a/file?name=output/gone"), "200 ")
+				w.has(w.page("new", "/a/"), "in process 1.")
+				w.equal("the running processes", w.alive.Load(), 1)
+
+				_, newest, _ := strings.Cut(w.api("GET", "documents", ""), `"data":`)
+				w.has(w.api("GET", "versions", ""), `"data":`+newest[:20], "!outdated")
+
+				left, _ := filepath.Glob(filepath.Join(w.firstCopy(), "output-*"))
+				w.equal("at most the present and the previous output are kept", len(left) <= 3, true)
+				info, err := os.Lstat(filepath.Join(w.firstCopy(), copyDir, "output/x"))
+				testkit.OK(w, err)
+				w.equal("the file is shared", !info.Mode().IsRegular(), name == "read-only")
+			})
+		})
+	}
+}
+
+func TestLiveProcessGetsNoOutputThatBreaksTheApp(t *testing.T) {
+	withOpenPage(t, liveApp, func(w *scriptServer) {
+		w.broken.Store(true)
+		w.produce("broken")
+		w.equal("the data of the open page", w.dataOf("u"), "200 first")
+
+		w.broken.Store(false)
+		w.produce("repaired")
+		w.equal("the data after the next run", w.dataOf("u"), "200 repaired")
+	})
+}
+
+func TestOutdatedProcessStaysOutdatedDespiteLive(t *testing.T) {
+	for name, outdate := range map[string]func(*scriptServer){
+		"code":   func(w *scriptServer) { w.deploy("a/main", "two") },
+		"secret": func(w *scriptServer) { w.api("PUT", "secrets", `{"tag":"t","hosts":{"a":"apps.example"}}`) },
+		"reload": func(w *scriptServer) { w.api("POST", "reload", `{"document":"a","timeout_seconds":60}`) },
+		"deployment of the same files": func(w *scriptServer) {
+			w.refresh(writes("output/x", "deployed"))
+			w.api("POST", "trial", `{"document":"a","id":"1","secrets_tag":"t"}`)
+			w.wait(10 * time.Second)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withOpenPage(t, liveApp, func(w *scriptServer) {
+				outdate(w)
+				w.produce("second")
+				w.has(w.dataOf("u"), "200 ", "!second")
+				w.equal("the data of a new user", w.dataOf("new"), "200 second")
+				w.has(w.api("GET", "versions", ""), `"outdated":true`)
+			})
+		})
+	}
+}
+
+func TestLiveOutputFollowsNoLinkOfTheApp(t *testing.T) {
+	for _, link := range []string{"output", "output/x"} {
+		t.Run(link, func(t *testing.T) {
+			withOpenPage(t, liveApp, func(w *scriptServer) {
+				elsewhere := w.TempDir()
+				testkit.OK(w, os.WriteFile(filepath.Join(elsewhere, "x"), []byte("private"), 0o600))
+				planted := filepath.Join(w.firstCopy(), copyDir, link)
+				testkit.OK(w, os.RemoveAll(planted))
+				testkit.OK(w, os.Symlink(elsewhere+strings.TrimPrefix(link, "output"), planted))
+
+				w.produce("second")
+				w.produce("third") // This deletes the replaced output.
+				w.equal("the data of the open page", w.dataOf("u"), "200 third")
+				text, err := os.ReadFile(filepath.Join(elsewhere, "x"))
+				w.equal("the link's target", fmt.Sprint(string(text), err), "private<nil>")
+			})
+		})
+	}
+}
+
+func TestProcessThatCannotGetLiveOutputBecomesOutdated(t *testing.T) {
+	withOpenPage(t, liveApp, func(w *scriptServer) {
+		testkit.OK(w, os.RemoveAll(filepath.Join(w.firstCopy(), copyDir, OutputDir)))
+		w.produce("second")
+
+		w.equal("the data of a new user", w.dataOf("new"), "200 second")
+		w.has(w.api("GET", "versions", ""), `"outdated":true`)
+		w.has(w.appLog(), "its open pages keep their data: exchange output/")
+	})
+}

@@ -1,0 +1,83 @@
+package main
+
+import (
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// wantParts checks that the transcript of a command contains each part. A part that begins with "!" must be absent instead.
+func wantParts(t *testing.T, got string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if text, absent := strings.CutPrefix(part, "!"); strings.Contains(got, text) == absent {
+			t.Errorf("want the transcript to contain %q: %t, got\n%s", text, !absent, got)
+		}
+	}
+}
+
+func TestCommandsAskBeforeAnIncrementalScriptLosesItsOutput(t *testing.T) {
+	dir := writeFiles(t, filepath.Join(t.TempDir(), "sales"), map[string]string{"app.R": "run()"})
+	f, server := newFixture(t), newFakeAPI(t)
+	for route, args := range map[string][]string{
+		"POST /v1/apps/sales/deploy":      {"app", "deploy", dir},
+		"POST /v1/apps/sales/rollback":    {"app", "rollback", "sales"},
+		"POST /v1/libraries/apps/changes": {"file", "put", dir, "apps/sales"},
+	} {
+		run := func(flags ...string) string {
+			server.fill()
+			server.on(route, refused(http.StatusConflict, api.CodeDiscardsOutput, "sales would lose its output", ""),
+				api.PublishLine{Published: &api.Published{Files: 1}})
+			return runCommand(t, f, server, append(args, flags...)...)
+		}
+		wantParts(t, run(), "sales would lose its output. Continue?", "add --yes", "!"+api.ParamDiscardOutput)
+		wantParts(t, run("--yes"), api.ParamDiscardOutput, "!add --yes")
+	}
+}
+
+func TestPutOfAnAppSparesTheOutputOfItsScript(t *testing.T) {
+	const settings = "refresh: {script: r.R, every: 1h, incremental: true}"
+	f, server := newFixture(t), newFakeAPI(t)
+	for _, local := range []map[string]string{
+		{"r.R": "run()", "usher-app.yaml": settings},
+		{"r.R": "run()", "usher-app.yaml": settings, fsm.OutputFile: "downloaded last week"},
+	} {
+		server.fill()
+		server.on("GET /v1/libraries/apps/files", api.List[api.File]{Items: []api.File{{Path: "sales/" + fsm.OutputFile}, {Path: "sales/old.R"}}})
+		server.on("POST /v1/libraries/apps/changes", api.PublishLine{Published: &api.Published{Files: 3}})
+
+		got := runCommand(t, f, server, "file", "put", writeFiles(t, t.TempDir(), local), "apps/sales", "--delete", "--yes")
+		wantParts(t, got, `"sales/old.R"`, `!"sales/`+fsm.OutputFile)
+	}
+}
+
+func TestCommandsSayWhichDataOpenPagesHave(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	for settings, want := range map[string]string{
+		"refresh: {script: r.R, every: 1h}":               "open pages keep their data after a run; if the app rereads its files, add live: true",
+		"refresh: {script: r.R, every: 1h, live: true}":   "!open pages keep",
+		"kind: static\nrefresh: {script: r.R, every: 1h}": "!open pages keep",
+		"title: No script":                                "!open pages keep",
+	} {
+		dir := writeFiles(t, filepath.Join(t.TempDir(), "sales"), map[string]string{"app.R": "run()", "r.R": "run()", "usher-app.yaml": settings})
+		server.fill()
+		wantParts(t, runCommand(t, f, server, "app", "deploy", dir), "has started", want)
+	}
+
+	old := commandtest.Ago(14 * time.Minute)
+	app := api.App{
+		Name: "sales", Deployments: []api.Deployment{{}}, Refresh: &api.AppRefresh{Running: true, Waiting: true},
+		Nodes: []api.AppNode{{Running: []api.AppVersion{{Outdated: true, Data: old}}}},
+	}
+	server.on("GET /v1/apps", api.Apps{Items: []api.App{app}})
+	server.on("GET /v1/apps/sales", app)
+	for _, args := range [][]string{{"app", "list"}, {"app", "show", "sales"}} {
+		wantParts(t, runCommand(t, f, server, args...), "  DATA OF", old.Format(":04:05"), "one is waiting")
+	}
+}

@@ -145,6 +145,10 @@ func (v *request) appVersions(a api.App) table {
 		Title: v.T("Running versions"), Of: v.T("Version"), Head: []string{v.T("Node"), v.T("State"), v.T("Users"), v.T("Started")},
 		None: v.T("No engine reports a running version."),
 	}
+	if a.Refresh != nil {
+		t.Head = append(t.Head, v.T("Serves data of"))
+	}
+
 	for _, n := range a.Nodes {
 		for _, running := range n.Running {
 			state := badge{"on", "on", v.T("current")}
@@ -152,9 +156,12 @@ func (v *request) appVersions(a api.App) table {
 				state = badge{"", "wait", v.T("outdated")}
 			}
 
+			cells := []cell{{Text: n.Node.Name}, {Badge: state}, {Text: v.Number(running.Users)}, {Text: v.When(running.Started)}}
+			if a.Refresh != nil {
+				cells = append(cells, cell{Text: v.whenOrNone(running.Data)})
+			}
 			t.Rows = append(t.Rows, row{
-				Key: fmt.Sprint(n.Node.Name, "/", n.Engine, "/", running.Version, "/", running.Outdated), Name: running.Version,
-				Cells: []cell{{Text: n.Node.Name}, {Badge: state}, {Text: v.Number(running.Users)}, {Text: v.When(running.Started)}},
+				Key: fmt.Sprint(n.Node.Name, "/", n.Engine, "/", running.Version, "/", running.Outdated), Name: running.Version, Cells: cells,
 			})
 		}
 	}

@@ -326,6 +326,7 @@ func TestOpenReportGetsTheNewestOutputAtEveryRequest(t *testing.T) {
 		w.deploy("a/"+settingsFile, reportConfig, "a/r.py", "code")
 		w.refresh(writes("output/index.html", "page", "output/v.txt", "1"))
 		w.page("u", "/a/")
+		w.equal("what the page polls first", w.get("u", "/a/v.txt"), "200 1")
 
 		w.refresh(writes("output/index.html", "page", "output/v.txt", "2"))
 		w.wait(time.Second)

@@ -12,7 +12,7 @@ booted() { init[$1]=$(ps -o pid= --ppid "${outer[$1]}" | tr -d ' ') && [ "$(cat 
 # make_image FILE... prepares the machines' disk, with these files in /root.
 make_image() {
   local root=$work/image pins name
-  mapfile -t pins < <(grep -E '^(python|r-base|r-shiny|r-rmarkdown|pandoc|shiny|streamlit|fastapi|gradio|ipykernel|pytz)(=|$)' \
+  mapfile -t pins < <(grep -E '^(python|r-base|r-shiny|r-rmarkdown|pandoc|shiny|streamlit|dash|fastapi|gradio|ipykernel|pytz|uv)(=|$)' \
     scripts/e2e/applications/frameworks.txt && grep '^jupyter_server=' scripts/e2e/applications/conda.txt)
   name=machines-$(cksum <<<"${pins[*]}" | cut -d ' ' -f 1)
   add_conda "$name" --relocate-prefix "$frameworks" "${pins[@]}"

@@ -1,6 +1,7 @@
 //go:build linux
 
-// Command refresh opens pages in Chromium for run.sh, and fails unless each shows a text.
+// Command refresh opens pages in Chromium for run.sh, and fails unless each shows a text. With --runs, it checks that open pages follow
+// a script instead.
 package main
 
 import (
@@ -19,21 +20,25 @@ func main() {
 	profile := flag.String("profile", "", "a directory for the browser")
 	door := flag.String("door", "", "the IP address to which all host names lead")
 	text := flag.String("text", "", "what each page must show")
+	runs := flag.Int("runs", 0, "how often to run the command that follows the only URL")
 	flag.Parse()
 
-	if err := check(*profile, *door, *text, flag.Args()); err != nil {
+	browser, err := devtools.Start(context.Background(), devtools.Find(), *profile, "--host-resolver-rules=MAP * "+*door)
+	if err == nil {
+		if *runs > 0 {
+			err = follow(browser, *text, *runs, flag.Arg(0), flag.Args()[1:])
+		} else {
+			err = check(browser, *text, flag.Args())
+		}
+		_ = browser.Close() // The check has its result.
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-func check(profile, door, text string, urls []string) error {
-	browser, err := devtools.Start(context.Background(), devtools.Find(), profile, "--host-resolver-rules=MAP * "+door)
-	if err != nil {
-		return err
-	}
-	defer browser.Close()
-
+func check(browser *devtools.Browser, text string, urls []string) error {
 	for _, url := range urls {
 		tab, err := browser.OpenPrivate()
 		if err == nil {

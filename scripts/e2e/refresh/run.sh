@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
-# Checks scheduled scripts on three Debian machines with the shipped units. An author with only a token deploys two apps and three reports
+# Checks scheduled scripts on three Debian machines with the shipped units. An author with only a token deploys five apps and three reports
 # from another machine, and Chromium reads their data. It needs root, debootstrap, micromamba, jq, Chromium and a cgroup2 mount.
 #
-#   ./scripts/e2e/refresh/run.sh [speed]    speed instead compares the spread of 100 MiB with rsync; USHER_BINARY may name the binary
+#   ./scripts/e2e/refresh/run.sh [PART...]    USHER_BINARY may name the binary
+#
+# The parts are refreshes, which includes a power cut, and live, in which open pages follow 20 runs. The part speed runs only if it is
+# named. It measures how long new output takes to be served, and compares 100 MiB with rsync.
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
@@ -13,6 +16,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
 apps=(shiny streamlit markdown quarto notebook)
+walls=(wall-shiny wall-streamlit wall-dash) # their scripts are incremental and live
 tools=/opt/tools # Quarto needs another pandoc than the frameworks have
 tool_packages=(quarto=1.9.38 rsync)
 
@@ -28,11 +32,12 @@ shows() {
 }
 
 is_current() { author app show "$1" --output json | jq -e '.refresh.newest as $t | [.nodes[] | select(.data == $t)] | length == 3'; }
+has_no_outdated() { author app show "$1" --output json | jq -e '[.nodes[].running[]? | select(.outdated)] == []'; }
 is_halfway() { author task output refresh-streamlit | grep -q halfway; }
 has_failed() { author app show "$1" --output json | jq -e '.refresh | .last.state == "failed" and (.running | not)'; }
 
 log_in() {
-  local names=("${apps[@]}" bulk) fingerprint
+  local names=("${apps[@]}" "${walls[@]}" bulk tiny) fingerprint
   printf '10.0.0.%d admin.corp.internal\n' 1 2 3 >"$work/hosts"
   mount --bind "$work/hosts" /etc/hosts
   guest 1 sh -c 'mkdir /root/first && echo first >/root/first/index.html'
@@ -66,6 +71,20 @@ refreshes() {
     grep -q 'the database does not respond' "$work/said" || fail "the author does not see the error: $(cat "$work/said")"
   done
   expect "the pages keep their data" shows 3 SECOND "${apps[@]}"
+  power_cut
+}
+
+live() {
+  local app
+  step "open pages follow an incremental script"
+  set_source row "${walls[@]}"
+  for app in "${walls[@]}"; do
+    expect "the author deploys $app" author app deploy "$work/apps/$app"
+    expect "its pages follow 20 runs" "$work/refresh" --profile "$work/profile" --door 10.0.0.2 --text ROW --runs 20 \
+      "http://apps.corp.internal:8080/$app/" "$self" --author "$work" task run "refresh-$app" --wait
+    expect "all nodes have the last output" soon is_current "$app"
+    expect "no process is outdated" has_no_outdated "$app"
+  done
 }
 
 power_cut() {
@@ -89,15 +108,15 @@ power_cut() {
   expect "the page has the new data" shows 3 THIRD streamlit
 }
 
-# time_usher prints the seconds from the end of a script until the last node serves its output.
+# time_usher APP prints the seconds from the end of a script until the last node serves its output.
 time_usher() {
   local n waiting=()
   for n in 1 2 3; do
-    guest "$n" "$frameworks/bin/python3" /root/delay.py http://127.0.0.1:3900/bulk/ >"$work/delay$n" &
+    guest "$n" "$frameworks/bin/python3" /root/delay.py "http://127.0.0.1:3900/$1/" >"$work/delay$n" &
     waiting+=($!)
   done
   sleep 1 # They must be waiting before the script ends.
-  author task run refresh-bulk --node n1 --wait >/dev/null 2>&1
+  author task run "refresh-$1" --node n1 --wait >/dev/null 2>&1
   wait "${waiting[@]}"
   sort -n "$work"/delay? | tail -n 1
 }
@@ -112,25 +131,23 @@ time_rsync() {
 speed() {
   local n
   expect "the author deploys bulk" author app deploy "$work/apps/bulk"
+  expect "the author deploys tiny" author app deploy "$work/apps/tiny"
   cp "$work/apps/bulk/refresh.py" "$work/n1/root/bulk.py"
   for n in 2 3; do
     mkdir "$work/n$n/copy"
     printf '%s\n' '[copy]' 'path = /copy' 'read only = no' 'uid = root' 'gid = root' 'reverse lookup = no' >"$work/n$n/etc/rsyncd.conf"
     guest "$n" systemd-run --quiet "$tools/bin/rsync" --daemon --no-detach --config /etc/rsyncd.conf
   done
-  for n in 1 2 3 4 5; do echo "usher $(time_usher) s, rsync $(time_rsync) s"; done
+  for n in 1 2 3 4 5; do echo "100 MiB: usher $(time_usher bulk) s, rsync $(time_rsync) s"; done
+  for n in 1 2 3 4 5; do echo "one line: usher $(time_usher tiny) s"; done
 }
 
 inside() {
+  local part
   trap 'power_off_all 2>/dev/null' EXIT
   create_cluster
   log_in
-  if [ "${1:-}" = speed ]; then
-    speed
-  else
-    refreshes
-    power_cut
-  fi
+  for part in "$@"; do "$part"; done
 }
 
 # add_tools gives the machines Quarto and rsync. The variables are those that conda's activation would set.
@@ -143,6 +160,7 @@ add_tools() {
   mkdir "$work/image$tools"
   cat >"$work/image/etc/usher-apps.yaml" <<END
 isolate: true
+build: true
 defaults: {environment: conda}
 environments:
   conda: {path: $frameworks/bin}
@@ -160,14 +178,17 @@ END
 }
 
 main() {
-  local files=scripts/e2e/refresh/files app
+  local files=scripts/e2e/refresh/files app part
+  [ $# -gt 0 ] || set -- refreshes live
+  for part in "$@"; do [[ $part =~ ^(refreshes|live|speed)$ ]] || die "there is no part $part; see --help"; done
+
   work=$(mktemp -d)
   trap 'rm -rf --one-file-system "$work"' EXIT
   make_image "$files/delay.py"
   add_tools
   mkdir "$work/ada"
   cp -r "$files" "$work/apps"
-  for app in "${apps[@]}"; do cp "$files"/source.* "$work/apps/$app"; done
+  for app in "${apps[@]}" "${walls[@]}"; do cp "$files"/source.* "$work/apps/$app"; done
   CGO_ENABLED=0 go build -trimpath -o "$work/refresh" ./scripts/e2e/refresh
   unshare --net --mount "$self" --inside "$work" "$@"
 }
@@ -175,6 +196,7 @@ main() {
 case ${1:-} in
   -h | --help) help ;;
   --boot) mount --bind -o ro "$2/tools/" "$2/n$3$tools" && boot "$2" "$3" ;;
+  --author) work=$2 && author "${@:3}" ;;
   --inside) work=$2 && inside "${@:3}" ;;
   *) main "$@" ;;
 esac

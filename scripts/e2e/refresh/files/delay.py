@@ -1,4 +1,4 @@
-"""Waits until this node's engine serves new output of the app bulk, and prints the seconds since its script has ended."""
+"""Waits until this node's engine serves new output of an app, and prints the seconds since its script has ended."""
 
 import sys
 import time
@@ -12,5 +12,5 @@ def served() -> float:
 
 began = time.time()
 while (ended := served()) < began:
-    time.sleep(0.05)
+    time.sleep(0.02)
 print(f"{time.time() - ended:.2f}")

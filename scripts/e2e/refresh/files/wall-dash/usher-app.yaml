@@ -1,0 +1,1 @@
+refresh: {script: refresh.py, cron: 30 5 1 1 *, attempts: 1, incremental: true, live: true}

@@ -1,0 +1,2 @@
+source("source.R")
+write(read_source(), "output/rows.txt", append = TRUE)

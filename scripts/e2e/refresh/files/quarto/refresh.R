@@ -1,2 +1,2 @@
-stopifnot(system2("quarto", c("render", "--output-dir", "output", "--cache-refresh")) == 0)
+stopifnot(system2("quarto", c("render", "--output-dir", "output")) == 0)
 stopifnot(file.exists("output/about.html"))

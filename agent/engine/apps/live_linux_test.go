@@ -50,7 +50,7 @@ func TestLiveProcessGetsEachOutputAndStaysCurrent(t *testing.T) {
 				w.refresh(writes("output/x", "second", "output/gone", "x"))
 				w.wait(10 * time.Second)
 
-				for run := range 2 * maxOutdated {
+				for run := range maxOutdated + 2 {
 					w.produce(fmt.Sprint(run))
 					w.equal("the data of the open page", w.dataOf("u"), fmt.Sprint("200 ", run))
 				}

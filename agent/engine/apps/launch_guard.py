@@ -13,6 +13,21 @@ def is_engine(value: "str | None") -> bool:
     return hmac.compare_digest((value or "").encode(errors="replace"), caller_secret)
 
 
+def guard_asgi(app: Any, *open_paths: str) -> Any:
+    async def guarded(scope: "dict[str, Any]", receive: Any, send: Any) -> None:
+        if scope["type"] != "lifespan":
+            value: bytes = dict(scope["headers"]).get(caller_header.encode(), b"")
+            scope["headers"] = [header for header in scope["headers"] if header[0] != caller_header.encode()]
+            if not is_engine(value.decode("latin-1")) and scope["path"] not in open_paths:
+                if scope["type"] == "websocket":
+                    return await send({"type": "websocket.close"})
+                await send({"type": "http.response.start", "status": 401})  # Gradio takes this status for a sign of life.
+                return await send({"type": "http.response.body"})
+        await app(scope, receive, send)
+
+    return guarded
+
+
 def guard_uvicorn(*open_paths: str) -> None:
     import uvicorn
 
@@ -20,20 +35,7 @@ def guard_uvicorn(*open_paths: str) -> None:
 
     def load(config: Any) -> None:
         original(config)
-        app: Any = config.loaded_app
-
-        async def guarded(scope: "dict[str, Any]", receive: Any, send: Any) -> None:
-            if scope["type"] != "lifespan":
-                value: bytes = dict(scope["headers"]).get(caller_header.encode(), b"")
-                scope["headers"] = [header for header in scope["headers"] if header[0] != caller_header.encode()]
-                if not is_engine(value.decode("latin-1")) and scope["path"] not in open_paths:
-                    if scope["type"] == "websocket":
-                        return await send({"type": "websocket.close"})
-                    await send({"type": "http.response.start", "status": 401})  # Gradio takes this status for a sign of life.
-                    return await send({"type": "http.response.body"})
-            await app(scope, receive, send)
-
-        config.loaded_app = guarded
+        config.loaded_app = guard_asgi(config.loaded_app, *open_paths)
 
     uvicorn.Config.load = load
 

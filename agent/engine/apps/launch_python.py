@@ -1,6 +1,7 @@
 # Starts an app as a server does. The arguments are the framework, the main file, the port and the app's public path.
 import contextlib
 import importlib
+import importlib.util
 import json
 import logging
 import os
@@ -9,6 +10,7 @@ import runpy
 import secrets
 import sys
 import tempfile
+import types
 import urllib.parse
 from typing import Any, Callable
 
@@ -26,6 +28,15 @@ def find(names: "dict[str, Any]", of: type) -> Any:
     sys.exit("usher: " + file + " has no variable of the type " + of.__name__)
 
 
+def run_as_main() -> "dict[str, Any]":
+    """Runs the script and returns its variables. Unlike runpy, it leaves the module in place, where pickle looks for its functions."""
+    module: types.ModuleType = types.ModuleType("__main__")
+    module.__file__ = sys.argv[0] = str(script)
+    sys.modules["__main__"] = module
+    exec(compile(script.read_bytes(), str(script), "exec"), vars(module))
+    return vars(module)
+
+
 def run_script(of: type, method: str, **forced: Any) -> None:
     """Runs the script, and starts its app if the script does not. A port, debugger or public link in the script is meant for a laptop."""
     original: Callable[..., Any] = getattr(of, method)
@@ -35,7 +46,7 @@ def run_script(of: type, method: str, **forced: Any) -> None:
         sys.exit()
 
     setattr(of, method, start)
-    start(find(runpy.run_path(str(script), run_name="__main__"), of))
+    start(find(run_as_main(), of))
 
 
 def report_work_in_gradio() -> None:
@@ -67,6 +78,28 @@ def report_work_in_flask() -> None:
 
     flask.Flask.__call__ = call
     report_work_that_requests_start()
+
+
+def report_work_in_dash() -> None:
+    """Reports background callbacks, whose processes Dash itself starts."""
+    from dash import DiskcacheManager
+
+    original: Callable[..., int] = DiskcacheManager.call_job_fn
+    jobs: "dict[int, Any]" = {}
+
+    def call(manager: Any, *arguments: Any, **options: Any) -> int:
+        job: int = original(manager, *arguments, **options)
+        jobs[job] = manager
+        return job
+
+    def is_working() -> bool:
+        for job, manager in list(jobs.items()):
+            if not shows_work(lambda: manager.job_running(job)):
+                del jobs[job]
+        return bool(jobs)
+
+    DiskcacheManager.call_job_fn = call
+    report_work(is_working)
 
 
 def report_work_in_fastapi() -> None:
@@ -119,6 +152,29 @@ def serve_flask(app: Any, *_: Any, **__: Any) -> None:
     sys.exit()
 
 
+def serve_asgi_in_dash() -> None:
+    """Serves the backends FastAPI and Quart. Dash would look for the first in the launcher, and run the second without the guard."""
+    import dash
+    import flask
+
+    original: Callable[..., Any] = dash.Dash.run
+
+    def run(app: Any, **options: Any) -> None:
+        if isinstance(app.server, flask.Flask):
+            original(app, **options)
+        elif importlib.util.find_spec("uvicorn"):
+            import uvicorn
+
+            limit_shutdown()
+            uvicorn.run(app.server, host="127.0.0.1", port=int(port), log_level="warning")
+        else:  # Quart comes with another server.
+            if caller_secret:
+                app.server.asgi_app = guard_asgi(app.server.asgi_app)
+            original(app, **options)
+
+    dash.Dash.run = run
+
+
 def report_errors_in_panel() -> None:
     """Fails the engine's check of a session if the script raises an error, which Bokeh only logs."""
     from bokeh.application import Application
@@ -162,6 +218,9 @@ if framework == "dash":
     import dash
 
     report_work_in_flask()
+    with contextlib.suppress(ImportError, AttributeError):  # Versions before 2.6 lack it.
+        report_work_in_dash()
+    serve_asgi_in_dash()
     run_script(dash.Dash, "run", host="127.0.0.1", port=port, debug=False, use_reloader=False, dev_tools_ui=False)
 elif framework == "gradio":
     os.environ.setdefault("GRADIO_ANALYTICS_ENABLED", "False")
@@ -190,7 +249,7 @@ elif framework == "flask":
     flask.Flask.run = serve_flask
     # A script that starts its app often prepares a database first. Any other is written for "flask run" or gunicorn, which import it.
     starts: bool = b"__main__" in script.read_bytes() and b".run(" in script.read_bytes() and script.name != "__init__.py"
-    variables: "dict[str, Any]" = runpy.run_path(str(script), run_name="__main__") if starts else import_script()
+    variables: "dict[str, Any]" = run_as_main() if starts else import_script()
     if "create_app" in variables and not any(isinstance(value, flask.Flask) for value in variables.values()):
         variables = {"app": variables["create_app"]()}
     serve_flask(find(variables, flask.Flask))

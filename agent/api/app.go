@@ -134,7 +134,8 @@ type Trial struct {
 
 	Warning string `json:"warning,omitempty"` // the app is ready, but the check of a session has failed or has no result
 
-	OlderPages int `json:"older_pages,omitempty"` // if the app is ready: the open pages that remain on outdated processes
+	OlderPages   int `json:"older_pages,omitempty"`   // if the app is ready: the open pages that remain on outdated processes
+	OlderClients int `json:"older_clients,omitempty"` // likewise, the programs that an open event stream keeps there for a while
 
 	// Written lists the node's folders with files that an app without data: true has saved. Only a trial without an ID has it.
 	Written []string `json:"written,omitempty"`

@@ -113,6 +113,8 @@ type Trial struct {
 	Written []string `json:"written,omitempty"`
 
 	OlderPages int `json:"older_pages,omitempty"`
+	// OlderClients likewise counts the programs that remain there for a few minutes, because they have an open event stream.
+	OlderClients int `json:"older_clients,omitempty"`
 }
 
 // Try makes the call POST trial. ctx must have a deadline.

@@ -344,7 +344,7 @@ func (h *handlers) trials(c *rest.Call, v fsm.View, app string, in api.TrialSpec
 		t := e.Trial
 		out = append(out, api.Trial{
 			Node: e.Node, State: t.State, Version: t.Version, Detail: t.Detail, Output: t.Output, Warning: t.Warning, Written: t.Written,
-			OlderPages: t.OlderPages,
+			OlderPages: t.OlderPages, OlderClients: t.OlderClients,
 		})
 	}
 	for _, n := range engines.Missing {

@@ -128,7 +128,7 @@ type process struct {
 
 	unanswered int // requests to which it has not begun to respond, in an app with data even if their clients have left
 
-	progressing int // responses that it is still streaming; see isProgress
+	progressing int // responses that it is still streaming; see countBody
 
 	share    float64   // the CPU seconds between the last two measurements
 	computed time.Time // when it last used the CPU noticeably
@@ -137,8 +137,11 @@ type process struct {
 
 	started    time.Time
 	outdatedAt time.Time // when adjust first found it outdated
+	renewed    bool      // the app's secrets or its address have changed since it started
 	reports    bool      // its launcher reports work; see readReports
 	reported   time.Time // when that was last so
+
+	leftBy []*session // the clients that have moved to a newer process; see hasClients
 
 	delayNoted time.Time // the beginning of the last stop for which noteDelays has named it
 
@@ -185,7 +188,9 @@ type session struct {
 
 	hasPage bool // it has loaded a page, opened a WebSocket, or made a request from a page
 	submits bool // it has submitted a form, and is following the redirects
-	gradio  gradioCalls
+
+	feeds  map[*process]int // open event streams; see isFeed
+	gradio gradioCalls
 
 	state     json.RawMessage // for session recovery; nil if there is none
 	saved     uint64          // the value of Server.saves at the last change of its state, which cursors are compared with
@@ -245,7 +250,7 @@ func (p *process) overran(now time.Time) bool {
 
 func (a *app) session(id string, now time.Time) *session {
 	if a.sessions[id] == nil {
-		a.sessions[id] = &session{id: id, used: now, sockets: map[*process]int{}}
+		a.sessions[id] = &session{id: id, used: now, sockets: map[*process]int{}, feeds: map[*process]int{}}
 	}
 	return a.sessions[id]
 }
@@ -334,17 +339,17 @@ func (a *app) unused(now time.Time, room int64) (out []*process) {
 		idle := now.Sub(p.used) >= time.Duration(p.version.IdleTimeout)
 		others := func() []*process { return where(left, func(q *process) bool { return q != p }) }
 		blocksUser := p.silent(now, hungAfter) && now.Sub(p.awaited) < blockedAfter
+		isDeserted := p.outdated && users[p] == 0
 		switch {
 		case !p.ready || p.open > 0: // A process that is starting or serving a request keeps running.
 		case blocksUser:
 			out, left = append(out, p), others()
-		// An outdated process without users stops at its first rest, or a timer in it would keep it running.
-		case p.outdated && users[p] == 0 && !p.works(now):
-			if !a.hasPoller(p, now) {
-				out = append(out, p)
-			}
+		case isDeserted && a.hasPoller(p, now):
+		// Data can be renewed every minute, so such a process stops at its first rest, or timers would keep many of them running.
+		case isDeserted && a.hasOnlyOldData(p) && !p.works(now):
+			out = append(out, p)
 		case p.busy(now) && !p.overran(now):
-		case p.outdated && (idle || users[p] == 0):
+		case p.outdated && idle, isDeserted && !a.hasClients(p, now):
 			out = append(out, p)
 		case p.outdated:
 		// An idle process stays if a spare would have to replace it at once.

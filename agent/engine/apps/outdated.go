@@ -40,7 +40,8 @@ func (u *session) awaitsResult(now time.Time) bool {
 
 // stays reports whether an outdated client keeps its process at its next call.
 func (u *session) stays(now time.Time) bool {
-	return u.awaitsResult(now) && u.process.outdatedFor(now) < clientLimit
+	isConnected := u.feeds[u.process] > 0 // As for a page, the process may have state for it.
+	return (isConnected || u.awaitsResult(now)) && u.process.outdatedFor(now) < clientLimit
 }
 
 // isUser reports whether a session counts as a user of its process. A client that will leave at its next call does not.
@@ -61,6 +62,33 @@ func (a *app) hasPoller(p *process, now time.Time) bool {
 		}
 	}
 	return false
+}
+
+// hasOnlyOldData reports whether an outdated process has the app's current code and secrets, as after a reload or a run of its script.
+func (a *app) hasOnlyOldData(p *process) bool {
+	serving := a.serving()
+	return !p.renewed && serving != nil && serving.codeID() == p.version.codeID()
+}
+
+// hasClients reports whether a client that an outdated process has served is still using the app, even if its calls go elsewhere by now.
+// It may have started work that shows no sign.
+func (a *app) hasClients(p *process, now time.Time) bool {
+	for _, u := range a.sessions {
+		if u.process == p && u.active(now) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(p.leftBy, func(u *session) bool { return u.active(now) })
+}
+
+// connectedClients counts the clients that stay on outdated processes because of an open event stream.
+func (a *app) connectedClients() (n int) {
+	for _, u := range a.sessions {
+		if u.isOutdatedClient() && u.feeds[u.process] > 0 {
+			n++
+		}
+	}
+	return n
 }
 
 // pages counts the open pages of a process. A page without a WebSocket counts for as long as its user does.
@@ -86,7 +114,7 @@ func (a *app) outdatedPages(now time.Time) (n int) {
 	return n
 }
 
-// limitOutdated ends the oldest outdated processes if the app has too many, even those that have pages.
+// limitOutdated ends outdated processes if the app has too many: first those that rest and have no pages, and then the oldest of any kind.
 func (a *app) limitOutdated(now time.Time) {
 	limit := maxOutdated
 	for _, p := range a.processes {
@@ -94,8 +122,14 @@ func (a *app) limitOutdated(now time.Time) {
 	}
 
 	all := where(a.processes, func(p *process) bool { return p.outdated })
-	for _, p := range all[:max(len(all)-limit, 0)] {
-		const text = "%w, because it is the oldest of more than %d outdated processes; open pages that end with it: %d"
+	if len(all) <= limit {
+		return
+	}
+
+	isNeeded := func(p *process) bool { return p.open > 0 || p.works(now) || a.pages(p, now) > 0 }
+	resting := where(all, func(p *process) bool { return !isNeeded(p) })
+	for _, p := range slices.Concat(resting, where(all, isNeeded))[:len(all)-limit] {
+		const text = "%w, because the app has more than %d outdated processes; open pages that end with it: %d"
 		a.end(p, fmt.Errorf(text, errUnused, limit, a.pages(p, now)), now)
 	}
 }

@@ -129,19 +129,91 @@ func TestCallOfGradioFinishesWhereItBegan(t *testing.T) {
 	}
 }
 
-func TestOutdatedProcessWithATimerStopsAtItsFirstRest(t *testing.T) {
+func TestOnlyNewDataStopsAProcessAtItsFirstRest(t *testing.T) {
+	for cause, test := range map[string]struct {
+		change func(w *testServer)
+		stops  string
+	}{
+		"deployment": {func(w *testServer) { w.deploy("a/main", "two") }, "![1] usher: stopped"},
+		"secret":     {func(w *testServer) { w.giveSecret("new") }, "![1] usher: stopped"},
+		"reload":     {func(w *testServer) { w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`) }, "[1] usher: stopped"},
+	} {
+		t.Run(cause, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				w.restartIsolated()
+				w.deploy("a/main", "one")
+				w.get("program", "/a/")
+				for i := range 12 { // The work pauses for five seconds at a time.
+					if i == 2 {
+						test.change(w)
+					}
+					w.usage.Store(1, meter.Usage{Seconds: 0.4 * float64(i+1)})
+					w.wait(5 * time.Second)
+				}
+				w.has(w.appLog(), test.stops)
+
+				w.wait(computingFor)
+				w.has(w.appLog(), "[1] usher: stopped", "!still working")
+			})
+		})
+	}
+}
+
+func TestDeploymentKeepsAProcessWhileItsClientsUseTheApp(t *testing.T) {
+	for name, test := range map[string]struct{ polls, keeps time.Duration }{
+		"the client is silent":   {0, requestGrace},
+		"it polls for a while":   {3 * time.Minute, 3*time.Minute + requestGrace},
+		"it polls until the end": {15 * time.Minute, 15 * time.Minute}, // idle_timeout
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				w.deploy("a/main", "one")
+				w.returning("program", "/a/")
+				began := time.Now()
+				w.replace("two")
+
+				for time.Since(began) < test.keeps-20*time.Second {
+					if time.Since(began) < test.polls {
+						w.has(w.get("program", "/a/"), "process 2.")
+					}
+					w.wait(5 * time.Second)
+				}
+				w.has(w.appLog(), "![1] usher: stopped")
+				w.wait(30 * time.Second)
+				w.has(w.appLog(), "[1] usher: stopped")
+			})
+		})
+	}
+}
+
+func TestClientWithAnEventStreamKeepsItsProcessForAWhile(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one")
-		w.returning("program", "/a/")
-		for i := range 6 {
-			if i == 2 {
-				w.deploy("a/main", "two")
-			}
-			w.usage.Store(1, meter.Usage{Seconds: 0.4 * float64(i+1)})
-			w.wait(5 * time.Second)
+		go w.do("GET", "/a/stream", "", headerSession, "program")
+		w.returning("other", "/a/")
+		w.write("a/main", "two")
+		w.try("a", "1")
+		w.equal("programs on older versions", w.trial("a", "1").OlderClients, 1)
+
+		w.wait(clientLimit - 15*time.Second)
+		w.has(w.get("program", "/a/"), "process 1.")
+		w.has(w.get("other", "/a/"), "process 2.")
+		w.wait(20 * time.Second)
+		w.has(w.get("program", "/a/"), "process 2.")
+	})
+}
+
+func TestRestingProcessWithoutPagesEndsFirstAtTheLimit(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one")
+		w.socket("ada", "a")
+		for i := range maxOutdated + 1 {
+			w.replace(fmt.Sprint("version ", i))
+			w.returning(fmt.Sprint("program", i), "/a/")
 		}
 
-		w.has(w.appLog(), "[1] usher: stopped", "!still working")
+		w.wait(2 * time.Second)
+		w.has(w.appLog(), "![1] usher: stopped", "[2] usher: stopped", "open pages that end with it: 0", "![3] usher: stopped")
 	})
 }
 
@@ -205,7 +277,7 @@ func TestOldestPagesEndBeyondTheLimitOnOutdatedProcesses(t *testing.T) {
 		go w.get("user0", "/a/save?for=1h")
 		w.try("a", "last")
 		w.wait(2 * time.Second)
-		w.has(w.appLog(), "[1] usher: stopped", "oldest of more than 16 outdated processes; open pages that end with it: 1", "![2] usher: stopped")
+		w.has(w.appLog(), "[1] usher: stopped", "has more than 16 outdated processes; open pages that end with it: 1", "![2] usher: stopped")
 		w.has(w.api("GET", "documents", ""), "still working")
 	})
 }

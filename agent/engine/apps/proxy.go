@@ -177,12 +177,8 @@ func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 		transport = finisher{s, v.process}
 	}
 
-	showsProgress := false
-	defer func() {
-		if showsProgress {
-			s.locked(func() { v.process.progressing-- })
-		}
-	}()
+	endBody := func() {}
+	defer func() { endBody() }()
 
 	// ReverseProxy is safe here, because the door has already rejected or removed the unsafe parts of a request that ReverseProxy would
 	// forward.
@@ -196,11 +192,7 @@ func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 				s.locked(func() { v.session.submits = redirects && (v.form || v.session.submits) })
 			}
 
-			showsProgress = isProgress(v.Method, resp)
-			if showsProgress {
-				s.locked(func() { v.process.progressing++ })
-			}
-
+			endBody = s.countBody(v, resp)
 			if conn, ok := resp.Body.(io.ReadWriteCloser); ok && resp.StatusCode == http.StatusSwitchingProtocols {
 				resp.Body = watchedSocket{conn, v.process}
 			} else if v.getsResumeScript() {
@@ -249,6 +241,9 @@ func (s *Server) admit(v *visit, now time.Time) error {
 	u := a.session(v.Header.Get(headerSession), now)
 	u.hasPage = u.hasPage || v.showsPage()
 	if v.leaves(u, now) {
+		if u.isOutdatedClient() {
+			u.process.leftBy = append(u.process.leftBy, u)
+		}
 		u.process = nil
 		u.gradio = gradioCalls{}
 	}

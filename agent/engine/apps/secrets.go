@@ -74,6 +74,7 @@ func (s *Server) putSecrets(r *http.Request) any {
 func (a *app) renew() {
 	for _, p := range a.processes {
 		p.outdated = true
+		p.renewed = true
 	}
 	a.outdate(0)
 	for _, v := range a.versions {

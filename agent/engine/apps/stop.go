@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -25,7 +26,7 @@ import (
 const (
 	restFor   = 250 * time.Millisecond // how long a process must be at rest, because a click reaches its handler only after a moment
 	chattyFor = 5 * time.Second        // after this time, messages from open pages no longer prolong the wait
-	quietFor  = 2 * time.Second        // how long it must not have computed, because work in the background pauses for the disk or the network
+	quietFor  = 2 * time.Second        // how long it must not have computed or changed its data, because work in the background pauses for the disk or the network
 
 	// workingFile exists in a process's temporary directory while its launcher knows of work that no request shows.
 	workingFile = "usher-working"
@@ -97,7 +98,9 @@ func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
 	defer cancel()
 	defer time.AfterFunc(blockedAfter, func() { out.note(waitingText) }).Stop()
 	for rested := false; limit.Err() == nil; _ = cadence.Sleep(limit, restFor) {
-		atRest := s.isAtRest(limit, p)
+		// The data is examined only before the first of the probes, because an app may record each request there.
+		isSaving := !rested && s.changesData(p)
+		atRest := !isSaving && s.isAtRest(limit, p)
 		gotMessage := p.received.Swap(false) && time.Since(began) < chattyFor
 		if rested && atRest && !gotMessage {
 			return false
@@ -134,12 +137,46 @@ func (s *Server) readReports(a *app) {
 	}
 }
 
-// isProgress reports whether a response's body will end, as that of a download or a streamed save does. A feed that a client has
-// subscribed to never does.
-func isProgress(method string, resp *http.Response) bool {
+// isFeed reports whether a client has subscribed to a response, whose body therefore never ends.
+func isFeed(method string, resp *http.Response) bool {
 	kind, _, _ := strings.Cut(resp.Header.Get("Content-Type"), ";")
-	isFeed := method == http.MethodGet && (kind == "text/event-stream" || kind == "multipart/x-mixed-replace")
-	return resp.StatusCode != http.StatusSwitchingProtocols && !isFeed
+	return method == http.MethodGet && (kind == "text/event-stream" || kind == "multipart/x-mixed-replace")
+}
+
+// countBody counts a response until end is called: as a feed of its session, or else as work, such as a download or a streamed save.
+func (s *Server) countBody(v *visit, resp *http.Response) (end func()) {
+	u, p := v.session, v.process
+	add := func(n int) {
+		switch {
+		case isFeed(v.Method, resp):
+			u.feeds[p] += n
+			if u.feeds[p] == 0 {
+				delete(u.feeds, p)
+			}
+		case resp.StatusCode != http.StatusSwitchingProtocols:
+			p.progressing += n
+		}
+	}
+
+	s.locked(func() { add(1) })
+	return func() { s.locked(func() { add(-1) }) }
+}
+
+// changesData reports whether a process has just written to a file in its app's data folder. Beside another process, that is not known.
+func (s *Server) changesData(p *process) (changes bool) {
+	var isAlone bool
+	s.locked(func() { isAlone = len(p.app.launched) == 1 })
+	if !isAlone {
+		return false
+	}
+
+	eachFile(s.dataFolder(p.app), func(name string, info fs.FileInfo) {
+		// An app may log all the time, and merely reading an SQLite database creates its side files.
+		isSideFile := strings.HasSuffix(name, "-shm") || strings.HasSuffix(name, "-wal") && info.Size() == 0
+		isData := !isSideFile && !strings.HasSuffix(name, ".log")
+		changes = changes || isData && time.Since(info.ModTime()).Abs() < quietFor
+	})
+	return changes
 }
 
 // isAtRest reports whether a process shows no sign of work. It waits for the response to a probe.

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -173,4 +174,40 @@ func TestLoadReportSaysWhichAppUsesTheCPU(t *testing.T) {
 		w.wait(2 * time.Minute)
 		w.has(w.api("GET", "load", ""), "!cpu_percent")
 	})
+}
+
+func TestAppWithDataIsNotAtRestWhileItChangesThatData(t *testing.T) {
+	for name, test := range map[string]struct {
+		file, settings string
+		waits          bool
+	}{
+		"its rows":             {"rows.csv", "max_processes: 1", true},
+		"a log":                {"app.log", "max_processes: 1", false},
+		"beside its successor": {"rows.csv", "max_processes: 2", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTestServer(t, func(w *testServer) {
+				file := filepath.Join(filepath.Dir(w.o.Dir), "app-data", "a", test.file)
+				testkit.OK(t, os.MkdirAll(filepath.Dir(file), 0o700))
+				w.deploy("a/main", "one", "a/"+settingsFile, test.settings)
+				w.get("program", "/a/")
+
+				testkit.OK(t, os.WriteFile(file, []byte("row"), 0o600))
+				for i := range 60 {
+					testkit.OK(t, os.Chtimes(file, time.Now(), time.Now())) // A write would set the real time.
+					if i == 1 {
+						w.write("a/main", "two")
+						w.api("POST", "changed", "{}")
+					}
+					w.wait(1500 * time.Millisecond)
+				}
+				if hasStopped := strings.Contains(w.appLog(), "[1] usher: stopped"); hasStopped == test.waits {
+					t.Errorf("the process has stopped during the changes: %t, want %t", hasStopped, !test.waits)
+				}
+
+				w.wait(2 * quietFor)
+				w.has(w.appLog(), "[1] usher: stopped", "!still working")
+			})
+		})
+	}
 }

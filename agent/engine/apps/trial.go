@@ -69,6 +69,7 @@ func (s *Server) postTrial(r *http.Request) any {
 		result := a.trials[i].withOutput()
 		if result.State == api.TrialReady {
 			result.OlderPages = a.outdatedPages(time.Now())
+			result.OlderClients = a.connectedClients()
 		}
 		return result
 	}

@@ -246,6 +246,7 @@ func start(c *command.Call, name string, revision uint64, remedy string) error {
 	if out.Started {
 		printAudience(c, a)
 		printOlderPages(c, out)
+		printOlderClients(c, out)
 		return nil
 	}
 	next := remedy + "; usher app log " + output.ShellQuote(name) + " shows more"
@@ -280,6 +281,19 @@ func printOlderPages(c *command.Call, r result) {
 
 	fmt.Fprintf(c.Stderr, "still on older versions until reloaded: %s; usher app show %s lists these versions\n",
 		output.Plural(pages, "open page"), output.ShellQuote(r.App))
+}
+
+// printOlderClients says how many connected programs have not got the new version, if there are any.
+func printOlderClients(c *command.Call, r result) {
+	clients := 0
+	for _, t := range r.Nodes {
+		clients += t.OlderClients
+	}
+	if clients == 0 || c.CLI.String("output") == command.FormatJSON {
+		return
+	}
+
+	fmt.Fprintf(c.Stderr, "still on older versions for up to 5 minutes: %s\n", output.Plural(clients, "connected program"))
 }
 
 // awaitTrials polls until each node has a result, or has been waiting for too long.

@@ -64,6 +64,9 @@ type Options struct {
 	ReloadDelay func(document string) time.Duration
 	// Demo describes the cluster of usher demo to the built-in engine's pages. It is nil elsewhere.
 	Demo builtin.DemoFunc
+	// DemoEngine returns the URL of the engine that usher demo has started for this agent, which gets secrets even though it does not
+	// isolate its apps. It is nil elsewhere.
+	DemoEngine func() string
 	// DiskDelay is called within each write to the Raft log, so that tests can stall the disk. It may be nil.
 	DiskDelay func()
 	// LogBudget sets consensus.Config.LogBudget. It is for lab experiments.

@@ -107,6 +107,8 @@ type Config struct {
 	Inventory *inventory.Inventory
 	Engines   func() []*engine.Engine
 	TLSPort   int // the port of this node's door if it has TLS of its own, and otherwise 0
+	// DemoEngine may be nil; see agent.Options.
+	DemoEngine func() string
 	// Accesses searches this node's access log, which records sign-ins, opened documents and denied requests.
 	Accesses func(record.Query) (record.Found, error)
 	// SavedSnapshots lists the snapshots that this node has saved automatically.
@@ -276,7 +278,8 @@ func New(cfg Config) *Server {
 		Console: cfg.Console, Endings: sessionDeps.Endings, Removal: removals.Check, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
 		Opened: cfg.Opened,
 	}, routes)
-	return &Server{server, summary, notifier, sessions.Courier{Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Log: cfg.Log}}
+	courier := sessions.Courier{Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Log: cfg.Log, DemoEngine: cfg.DemoEngine}
+	return &Server{server, summary, notifier, courier}
 }
 
 // EndSilences ends the silences of warnings that have been resolved. It runs on the leader until ctx ends.

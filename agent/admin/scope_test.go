@@ -51,6 +51,23 @@ func testLeaderEnforcesScopeOfForwardedCommands(t *testing.T) {
 	}
 }
 
+func TestLeaderLetsAnAuthorChangeOnlyTheSecretsOfTheirApps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		token := r.token(fsm.RoleAuthor, []string{"apps/sales/*"}, nil)
+		actor := fsm.Actor{Kind: fsm.ActorToken, ID: statetest.TokenID(token)}
+
+		for i, app := range []string{"sales", "hr"} {
+			proposal := fsm.Proposal{ID: fsm.CommandID{byte(i + 1)}, Actor: actor, Command: &fsm.SetAppSecret{App: app, Variable: "V"}}
+			_, err := r.node[n2].f.Apply(rpc.WithCredential(t.Context(), token), n1, proposal)
+			p, ok := errors.AsType[*api.Problem](err)
+			if isDenied := ok && p.Code == api.CodeDenied; isDenied != (app == "hr") {
+				t.Errorf("deleting a secret of %s = %v, want it denied only for hr", app, err)
+			}
+		}
+	})
+}
+
 // TestScopedTokensSeeOnlyTheirScope tries every read route that accepts scoped tokens.
 func TestScopedTokensSeeOnlyTheirScope(t *testing.T) {
 	synctest.Test(t, testScopedTokensSeeOnlyTheirScope)

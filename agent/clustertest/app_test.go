@@ -29,7 +29,7 @@ type appsEngine struct {
 	mu        sync.Mutex
 	secrets   engine.Secrets
 	isolation *engine.Isolation
-	outdated  bool // it cannot drop versions
+	outdated  bool // it cannot drop versions, and does not confine secrets
 	dropped   bool
 	data      string // the folder for the apps' data
 	silent    bool   // it does not report that it runs apps
@@ -45,6 +45,7 @@ func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		report := engine.Report{Version: 1, LoadPermille: new(int), ListTag: "1", Isolation: e.isolation}
 		if !e.silent {
 			report.Apps = &engine.AppsReport{Folder: "/elsewhere/" + e.folder, SecretsTag: e.secrets.Tag, DataFolder: e.data}
+			report.Apps.ConfinesSecrets = !e.outdated
 		}
 		out = report
 	case "documents":
@@ -339,8 +340,6 @@ func TestSecretsReachOnlyAuthenticatedEnginesThatIsolateTheseApps(t *testing.T) 
 		s.succeeds(s.admin.PutAppSecret(ctx, "sales", "PASSWORD", "two\nlines"))
 		s.equal("the changed secret", delivered(1), "two\nlines")
 
-		_, err := s.sales.PutAppSecret(ctx, "sales", "PASSWORD", "mine")
-		s.equal("setting a secret as the author", problemCode(err), api.CodeDenied)
 		tasks, err := s.admin.Secrets(ctx)
 		s.equal("the secrets for tasks", fmt.Sprint(tasks.Items, err), "[] <nil>")
 		file, err := s.admin.ExportCluster(ctx)

@@ -21,6 +21,8 @@ type AppsReport struct {
 	Folder     string `json:"folder"`      // the directory of the apps
 	SecretsTag string `json:"secrets_tag"` // the tag of the last PUT secrets; empty after a start
 
+	ConfinesSecrets bool `json:"confines_secrets,omitempty"` // an app's variables affect no process that is not isolated yet
+
 	DataFolder string   `json:"data_folder,omitempty"` // the directory of the apps' data
 	Kept       []string `json:"kept,omitempty"`        // the apps that should run even without users
 
@@ -158,7 +160,8 @@ const appsUser = "usher-apps"
 
 // SendSecrets makes the call PUT secrets. It leaves out the values unless the engine isolates its apps and is authenticated, and
 // reports whether it is authenticated. ctx must have a deadline.
-func (e *Engine) SendSecrets(ctx context.Context, s Secrets) (authenticated bool, _ error) {
+// inDemo waives the isolation.
+func (e *Engine) SendSecrets(ctx context.Context, s Secrets, inDemo bool) (authenticated bool, _ error) {
 	e.mu.Lock()
 	addr, report := e.localAddr, e.load.report
 	e.mu.Unlock()
@@ -172,7 +175,7 @@ func (e *Engine) SendSecrets(ctx context.Context, s Secrets) (authenticated bool
 	authenticated = e.tls != nil || addrIfLocal(conn) == addr && mayRunApps(owner) && listenerOwner(addr) == owner
 	if !authenticated {
 		s = s.withheld(NotAuthenticated)
-	} else if report == nil || !report.Isolation.Has(RuleFiles) {
+	} else if isIsolated := report != nil && report.Isolation.Has(RuleFiles); !isIsolated && !inDemo {
 		s = s.withheld(NotIsolated)
 	}
 	return authenticated, e.putSecrets(ctx, conn, s)

@@ -8,11 +8,14 @@ import (
 	"net/http"
 	"net/http/cookiejar"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -136,6 +139,39 @@ func TestDemoListsAppsInEveryNodesPortal(t *testing.T) {
 			t.Errorf("the portal of %s lacks the app's title: %s", n.Name, p.text)
 		}
 	}
+	testkit.OK(t, k.parent.Process.Kill())
+	_ = k.parent.Wait()
+	k.nothingLeft(t)
+}
+
+func TestDemoGivesAnAppItsSecrets(t *testing.T) {
+	testtier.E2E(t, "runs agents as processes, and needs Flask")
+	if err := exec.CommandContext(t.Context(), "python3", "-c", "import flask").Run(); err != nil {
+		t.Skipf("import flask: %v", err)
+	}
+
+	const code = "import flask, os\napp = flask.Flask(__name__)\napp.get('/')(lambda: 'got ' + os.environ['PASSWORD'])\n"
+	dir := filepath.Join(t.TempDir(), "sales")
+	testkit.OK(t, os.Mkdir(dir, 0o700))
+	commandtest.PutFile(t, filepath.Join(dir, "app.py"), code, 0o600)
+	commandtest.PutFile(t, filepath.Join(dir, "usher-app.yaml"), "kind: flask\n", 0o600)
+	k := startDemoProcess(t, "real", "--nodes", "1", "--apps", dir)
+	ready := readReady(t, bufio.NewReader(k.out))
+
+	c, err := api.NewClient(api.ClientConfig{Address: ready.Nodes[0].API, Token: ready.Token})
+	testkit.OK(t, err)
+	defer c.Close()
+	_, err = c.PutAppSecret(t.Context(), "sales", "PASSWORD", "hunter2")
+	testkit.OK(t, err)
+
+	b := newDemoBrowser(t)
+	for began, text := time.Now(), ""; text != "got hunter2"; time.Sleep(100 * time.Millisecond) {
+		if time.Since(began) > 2*time.Minute { // The limit keeps the test from hanging.
+			t.Fatalf("the app responds with %.500q, want its secret", text)
+		}
+		text = b.ask(http.MethodGet, ready.Nodes[0].Door+"/sales/").text
+	}
+
 	testkit.OK(t, k.parent.Process.Kill())
 	_ = k.parent.Wait()
 	k.nothingLeft(t)

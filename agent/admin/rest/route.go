@@ -48,7 +48,7 @@ type access struct {
 
 	noDoor    bool // it changes the responding node, which a client of the doors cannot choose
 	operators bool // operators may use the route, although their role does not include Role
-	authors   bool // so may authors, because checkPermission limits them to the tasks of their apps
+	authors   bool // so may authors, because checkPermission or the handler limits them to the tasks and secrets of their apps
 	Scoped    bool // scoped tokens may use the route, because the handler respects their scope
 	// RoleFor, if it is set and returns a role for a request, replaces Role and closes the route to scoped tokens.
 	RoleFor func(*Call) fsm.Role
@@ -87,7 +87,7 @@ func WithScope(r *Route) { r.Scoped = true }
 // WithOperators lets operators use a route in addition to its role.
 func WithOperators(r *Route) { r.operators = true }
 
-// WithAuthors lets authors use a route that proposes a command about a task, if the task belongs to one of their apps.
+// WithAuthors lets authors use a route about a task or a secret, if that belongs to one of their apps.
 func WithAuthors(r *Route) { r.authors = true }
 
 // WithoutAuth lets anyone use a route, without credentials.

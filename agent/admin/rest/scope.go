@@ -28,7 +28,7 @@ import (
 //	file                LIBRARY/PATH matches      never                         never
 //	app                 all its files match       never                         never
 //
-// The task that runs an app's script is also in scope if the app is.
+// An app's secrets, and the task that runs its script, are also in scope if the app is.
 //
 // So a token limited only by documents cannot access nodes, which also serve other documents. A token limited by tags cannot access
 // tasks that may run on any node.
@@ -271,6 +271,11 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 			}
 		}
 		return nil
+	case *fsm.SetAppSecret:
+		if !s.IncludesApp(c.App) {
+			return OutOfScope(s, "app "+excerpt.Of(c.App, 64))
+		}
+		return nil
 	case *fsm.PublishFiles:
 		return checkFiles(s, c.Library, v.StagedChanges(c.ID))
 	case *fsm.PublishApps:
@@ -302,6 +307,12 @@ func controlsOwnTask(v fsm.View, who Caller, cmd fsm.Command) bool {
 	task, _ := controlledTask(cmd)
 	app := v.RefreshedApp(task)
 	return who.Role == fsm.RoleAuthor && app != "" && who.Scope.IncludesApp(app)
+}
+
+// setsAppSecret reports whether a command is an author's change to a secret of an app, which they could also read by deploying code.
+// checkPermission limits that to their apps.
+func setsAppSecret(who Caller, cmd fsm.Command) bool {
+	return who.Role == fsm.RoleAuthor && fsm.KindOf(cmd) == fsm.KindSetAppSecret
 }
 
 // checkFiles returns a problem if one of the changes to a library is out of scope. A token that may delete a file may also keep its

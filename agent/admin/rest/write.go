@@ -83,7 +83,8 @@ func (c *Call) requireRow() error {
 			found = row.Meta
 		}
 	case fsm.KindSetAppSecret:
-		if row := v.Secret(fsm.AppSecret(c.Request.PathValue("app"), name)); row != nil {
+		app := c.Request.PathValue("app")
+		if row := v.Secret(fsm.AppSecret(app, name)); row != nil && c.Caller.Scope.IncludesApp(app) {
 			found = row.Meta
 		}
 	case fsm.KindPutApplication:

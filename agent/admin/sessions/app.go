@@ -58,6 +58,8 @@ type engineApps struct {
 	Trial engine.Trial           `json:"trial"`
 	Log   []engine.LogLine       `json:"log,omitempty"`
 	Data  string                 `json:"data,omitempty"` // the library for the apps' data
+
+	ConfinesSecrets bool `json:"confines_secrets,omitempty"` // see engine.AppsReport; an earlier agent does not pass it on
 }
 
 // servesApps reports whether an engine is running and serves the library of apps. An engine for another folder may have apps with the
@@ -85,6 +87,7 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 			Rules:         rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
 			StandardKinds: st.Report.Apps.StandardKinds, OwnHosts: st.Report.Apps.OwnHosts, Refreshes: st.Report.Apps.Refreshes,
 		}}
+		one.ConfinesSecrets = st.Report.Apps.ConfinesSecrets
 		if owner := fsm.OwnerOf(v.Owners(), e.Name()); owner != nil && owner.Name == fsm.ClosedEngines && v.BeforeFirstApp(e.Name()) {
 			one.Unclaimed = excerpt.List(slices.Sorted(maps.Keys(appStates(st, ""))), 10, ", ")
 		}

@@ -1,9 +1,11 @@
 package sessions
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,20 +14,23 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func (h *handlers) appSecretRoutes() []rest.Route {
 	const all = "/v1/apps/{app}/secrets"
 	return []rest.Route{
-		rest.ListRoute(all, fsm.RoleAdmin, "List an app's secrets, without their values", listAppSecrets),
-		rest.WriteRoute(http.MethodPut, all+"/{name}", fsm.KindSetAppSecret, "Set an environment variable of an app", h.putAppSecret,
-			rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, all+"/{name}", fsm.KindSetAppSecret, "Delete a secret of an app", removeAppSecret,
-			rest.WithCondition),
+		rest.ListRoute(all, fsm.RoleAdmin, "List an app's secrets, without their values; also for its authors", listAppSecrets,
+			rest.WithScope, rest.WithAuthors),
+		rest.WriteRoute(http.MethodPut, all+"/{name}", fsm.KindSetAppSecret, "Set an environment variable of an app; also for its authors",
+			h.putAppSecret, rest.WithCondition, rest.WithScope, rest.WithAuthors),
+		rest.WriteRoute(http.MethodDelete, all+"/{name}", fsm.KindSetAppSecret, "Delete a secret of an app; also for its authors",
+			removeAppSecret, rest.WithCondition, rest.WithScope, rest.WithAuthors),
 	}
 }
 
@@ -36,7 +41,11 @@ func appSecretOf(s *fsm.Secret) api.Secret {
 }
 
 func listAppSecrets(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.Secret], error) {
-	return rest.ListOf(w, v.Secrets(fsm.AppSecret(c.Request.PathValue("app"), "")), variableOf, appSecretOf), nil
+	app := c.Request.PathValue("app")
+	if !c.Caller.Scope.IncludesApp(app) {
+		return api.List[api.Secret]{}, rest.OutOfScope(c.Caller.Scope, "app "+excerpt.Of(app, 64))
+	}
+	return rest.ListOf(w, v.Secrets(fsm.AppSecret(app, "")), variableOf, appSecretOf), nil
 }
 
 // levelSecretLines is the feature level from which an app's secret can have line breaks. Earlier releases would not hide it in the log.
@@ -55,6 +64,12 @@ func (h *handlers) putAppSecret(c *rest.Call, in api.SecretValue) (none api.Secr
 		return none, rest.Invalid("a secret must be one line until all nodes are upgraded", "upgrade them, or encode the value in base64")
 	}
 
+	if isFullAdmin := c.Caller.Role == fsm.RoleAdmin && c.Caller.Scope == nil; !isFullAdmin {
+		if err := h.checkAuthorsMaySet(c); err != nil {
+			return none, err
+		}
+	}
+
 	name := fsm.AppSecret(cmd.App, cmd.Variable)
 	if cmd.KeyID, cmd.Sealed, err = h.Seal(name, []byte(in.Value)); err != nil {
 		return none, err
@@ -69,17 +84,40 @@ func (h *handlers) putAppSecret(c *rest.Call, in api.SecretValue) (none api.Secr
 	return appSecretOf(row), nil
 }
 
+// checkAuthorsMaySet returns an error while a node may run an earlier release. Its engine would give a variable such as LD_PRELOAD to
+// processes that are not isolated yet. No feature level covers engines.
+func (h *handlers) checkAuthorsMaySet(c *rest.Call) error {
+	v := c.Backend().View()
+	engines := h.queryApps(c, v, appQuery{}).Items
+	self := cmp.Or(v.Node(c.Self()), &fsm.Node{})
+
+	for _, n := range v.Nodes() {
+		reports := slices.ContainsFunc(engines, func(e engineApps) bool { return e.Node.ID == n.ID })
+		isOld := slices.ContainsFunc(engines, func(e engineApps) bool { return e.Node.ID == n.ID && !e.ConfinesSecrets })
+		// A node that is down, or has no such engine now, would get the secret later.
+		mayBeOld := !reports && n.Class == peer.ClassServer && n.Version != self.Version
+		if isOld || mayBeOld {
+			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
+				"authors can set secrets only once the agent and the engine for apps on "+n.Name+" are upgraded; nothing was changed",
+				"an administrator sets the secret, or upgrades the node and runs usher node restart "+n.Name)
+		}
+	}
+	return nil
+}
+
 func removeAppSecret(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	_, err := c.Propose(&fsm.SetAppSecret{App: c.Request.PathValue("app"), Variable: c.Request.PathValue("name"), If: c.Condition.Match})
 	return api.Nothing{}, err
 }
 
-// Courier keeps this node's engines for apps supplied with the apps' secrets. All fields are required.
+// Courier keeps this node's engines for apps supplied with the apps' secrets. All fields but DemoEngine are required.
 type Courier struct {
 	Backend rest.Backend
 	Engines func() []*engine.Engine
 	Open    func(name string) ([]byte, error)
 	Log     zerolog.Logger
+
+	DemoEngine func() string // see agent.Options
 }
 
 // Run checks every second whether an engine lacks the current secrets, until ctx ends.
@@ -122,6 +160,7 @@ func (d Courier) deliver(ctx context.Context, v fsm.View, e *engine.Engine) (aut
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	authenticated, err := e.SendSecrets(ctx, out)
+	inDemo := d.DemoEngine != nil && d.DemoEngine() == e.Config().URL.String()
+	authenticated, err := e.SendSecrets(ctx, out, inDemo)
 	return (authenticated || len(out.Apps) == 0) && err == nil, err
 }

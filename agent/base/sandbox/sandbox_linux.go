@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"runtime"
 	"slices"
+	"strings"
 	"syscall"
 	"unsafe"
 
@@ -34,13 +35,32 @@ func Version() (int, error) {
 const (
 	self   = "/proc/self/exe"
 	marker = "usher-sandbox" // the first argument of a process that confines itself and then becomes the program
+
+	// inert precedes the name of each of the program's variables until it starts.
+	inert = "USHER_SANDBOX_"
 )
 
 // Wrap changes cmd, whose first argument must be the program's path, so that it runs under the rules.
-// If they cannot be applied, the program does not run: the process prints why, and exits with status 126.
+// Its variables take effect only under the rules, because one such as LD_PRELOAD would run code in the processes before that.
+// If the rules cannot be applied, the program does not run: the process prints why, and exits with status 126.
 func Wrap(cmd *exec.Cmd, r Rules) {
 	text, _ := json.Marshal(r) // Strings and numbers cannot fail.
 	cmd.Path, cmd.Args = self, append([]string{self, marker, string(text)}, cmd.Args...)
+
+	cmd.Env = cmd.Environ()
+	for i := range cmd.Env {
+		cmd.Env[i] = inert + cmd.Env[i]
+	}
+}
+
+// programEnv returns the variables that Wrap has found in the command.
+func programEnv() (env []string) {
+	for _, variable := range os.Environ() {
+		if own, ok := strings.CutPrefix(variable, inert); ok {
+			env = append(env, own)
+		}
+	}
+	return env
 }
 
 // This is an init function so that every binary that can call Wrap can also apply the rules, test binaries included. Landlock confines
@@ -55,7 +75,7 @@ func init() {
 		err = r.apply()
 	}
 	if err == nil {
-		err = syscall.Exec(os.Args[3], os.Args[3:], os.Environ())
+		err = syscall.Exec(os.Args[3], os.Args[3:], programEnv())
 	}
 	fmt.Fprintf(os.Stderr, "usher: cannot run %s in isolation: %v\n", os.Args[3], err)
 	syscall.Exit(126)

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"os/exec"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/base/sandbox"
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
@@ -37,5 +39,29 @@ func TestProgramDoesNotInheritTheCapabilityForLowPorts(t *testing.T) {
 	testkit.OK(t, Run(t.Context(), cmd, &out, Options{Grace: time.Minute, Linger: time.Minute, Started: func(int) {}}))
 	if want := fmt.Sprintf("CapAmb:\t%016x\n", 1<<unix.CAP_KILL); out.String() != want {
 		t.Errorf("the program has %q, want %q: only the other capability", out.String(), want)
+	}
+}
+
+func TestVariablesOfAConfinedProgramAffectNothingBeforeIt(t *testing.T) {
+	abi, err := sandbox.Version()
+	if err != nil {
+		t.Skip(err)
+	}
+
+	// This variable makes each Go program print lines before its own code runs, as LD_PRELOAD would in one that is linked dynamically.
+	const variable = "GODEBUG=inittrace=1"
+	cmd := exec.Command("/bin/sh", "-c", "env; cat /proc/$PPID/cmdline")
+	cmd.Env = []string{"PATH=/usr/bin:/bin", "PASSWORD=old", "PASSWORD=two\nlines", variable}
+	var out bytes.Buffer
+	rules := &sandbox.Rules{ABI: abi, Read: []string{"/"}}
+	testkit.OK(t, Run(t.Context(), cmd, &out, Options{Grace: time.Minute, Linger: time.Minute, Started: func(int) {}, Sandbox: rules}))
+
+	env, arguments, _ := strings.Cut(out.String(), supervisorName)
+	isComplete := strings.Contains(env, variable+"\n") && strings.Contains(env, "PASSWORD=two\nlines\n")
+	if !isComplete || strings.Contains(env, "init ") || strings.Contains(env, "USHER_") {
+		t.Errorf("the output is %.500q, want only the program's variables", env)
+	}
+	if arguments == "" || strings.Contains(arguments, "PASSWORD") {
+		t.Errorf("the supervisor's arguments are %q, want them without the variables", arguments)
 	}
 }

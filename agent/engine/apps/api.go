@@ -154,7 +154,7 @@ func (s *Server) getLoad(*http.Request) any {
 	r.ListTag = fmt.Sprintf("%.8x", sha256.Sum256(encode(s.documents())))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag, DataFolder: s.dataDir()}
+	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag, DataFolder: s.dataDir(), ConfinesSecrets: true}
 	r.Apps.StandardKinds, r.Apps.OwnHosts = !s.o.Config.recognizesMore, true
 	r.Apps.Refreshes = true
 	if s.retiring {

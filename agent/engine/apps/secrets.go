@@ -89,7 +89,7 @@ func (s *Server) addSecrets(ctx context.Context, p *process, cmd *exec.Cmd, out 
 	s.await(ctx, func() bool { return s.secrets.Tag != "" || s.secrets.Apps[p.app.name].Withheld == "" })
 	var own engine.AppSecrets
 	s.locked(func() { own = s.secrets.Apps[p.app.name] })
-	if len(own.Variables) > 0 && !s.isolated() {
+	if len(own.Variables) > 0 && !s.isolated() && !s.o.InDemo {
 		own.Withheld = engine.NotIsolated
 	}
 	if own.Withheld != "" {

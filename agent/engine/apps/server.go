@@ -34,6 +34,7 @@ type Options struct {
 	Environ    []string // the variables that apps inherit
 	Log        zerolog.Logger
 	Version    string // of usher
+	InDemo     bool   // usher demo has started the server, so apps get their secrets even without isolation
 
 	Exit        func()       // begins to end the process; nil if nothing would start it again
 	CheckConfig func() error // reads the node's file again; required with Exit

@@ -18,7 +18,7 @@ tool_packages=(quarto=1.9.38 rsync)
 
 show_logs() { for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -n 15; done; }
 author() { env -i HOME="$work/ada" "$work/image/root/binary" "$@"; }
-set_source() { for app in "${@:2}"; do guest 1 usher secret set DATABASE --app "$app" --file - <<<"$1" >/dev/null; done; }
+set_source() { for app in "${@:2}"; do author secret set DATABASE --app "$app" --file - <<<"$1" >/dev/null; done; }
 
 # shows DOOR TEXT APP... checks the apps' pages in Chromium.
 shows() {

@@ -34,9 +34,9 @@ func remove(c *command.Call) error {
 	missing := err != nil
 	switch err := removeSettings(c, name, a); {
 	case command.IsCode(err, api.CodeDenied) && missing:
-		return command.Failed("usher app list shows the apps", "there is no app %s", name)
+		return command.Failed("any secrets of this name that you may delete are deleted; usher app list shows the apps", "there is no app %s", name)
 	case command.IsCode(err, api.CodeDenied):
-		warn(c, "only an administrator can delete the app's secrets and its own host, so a later app of this name would get any that it has")
+		warn(c, "only an administrator can delete the app's own host, and during an upgrade its secrets, so a later app of this name would get them")
 	case err != nil:
 		return fmt.Errorf("app %s is removed, but not its secrets or its own host: %w", name, err)
 	case missing:

@@ -121,3 +121,23 @@ func (d *demo) listsApps(ctx context.Context, n *demoNode) bool {
 	l, err := api.All(ctx, c.Documents)
 	return err == nil && len(l.Items) >= len(slices.DeleteFunc(slices.Clone(d.apps), isShared))
 }
+
+// EngineOf returns agent.Options.DemoEngine for the agent in dataDir, or nil if dir is "". Its result is "" until the demo in dir is ready.
+func EngineOf(dir, dataDir string) func() string {
+	if dir == "" {
+		return nil
+	}
+
+	return func() string {
+		s, err := readDemo(dir)
+		if err != nil || !s.ready() {
+			return ""
+		}
+		for _, n := range s.Ready.Nodes {
+			if n.DataDir == dataDir {
+				return n.Engine
+			}
+		}
+		return ""
+	}
+}

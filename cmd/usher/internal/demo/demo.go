@@ -364,6 +364,7 @@ func (d *demo) printCommands(o *output.Printer, nodes []ReadyNode) {
 	if d.apps != nil {
 		o.Line("Edit an app and deploy it. New users get the new version, while open pages finish on the old one:\n")
 		o.Line("  usher file put %s %s/\n", quote(d.p, d.apps[0]), demoApps)
+		o.Line("The demo does not isolate its apps, so they can read your files and each other's secrets.\n")
 	}
 	last := nodes[len(nodes)-1]
 	o.Line("To kill %s and start it again:\n\n  %s %d\n  %s\n", last.Name, killCommand(d.p), last.PID, last.Start)

@@ -97,6 +97,7 @@ func (h *Host) agentRun(c *cli.Context) (err error) {
 			Interrupted: func() bool { return len(h.Signals) > 0 },
 			ReadConfig:  h.configReader(c, file),
 			Demo:        demo.Describe(h.Program, c.String("demo"), cfg.DataDir),
+			DemoEngine:  demo.EngineOf(c.String("demo"), cfg.DataDir),
 			Binary:      newBinary(h.Program),
 		}
 		a, err := openWhenUnlocked(ctx, c.String("demo") != "", func() (RunningAgent, error) { return h.Node.Open(cfg, o) })

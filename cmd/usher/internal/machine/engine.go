@@ -146,6 +146,7 @@ func openApps(p *command.Program, c *cli.Context, ln net.Listener, log zerolog.L
 	s, err := apps.Open(apps.Options{
 		Dir: c.String("apps"), StateDir: c.String("state-dir"), SecretFile: c.String("secret-file"), Config: cfg, Environ: os.Environ(),
 		Port: ln.Addr().(*net.TCPAddr).Port, Log: logs.For(log, "apps"), Version: p.Build.Version, Exit: exit,
+		InDemo: c.String("demo") != "", // The command has failed unless that demo is running.
 		CheckConfig: func() error {
 			_, err := readAppsConfig(c)
 			return err

@@ -388,7 +388,7 @@ func secretCommand(p *command.Program) *cli.Command {
 					"The cluster stores it encrypted and never shows it. " +
 					"A task substitutes it for ${secret:NAME} in a header:\n  usher secret set hook --file token.txt\n" +
 					"  usher task add notify --url https://example.com/hook --header 'Authorization: Bearer ${secret:hook}' " +
-					"--trigger 'after nightly failed'\nWith --app, it is an environment variable of that app, and needs the role admin:\n" +
+					"--trigger 'after nightly failed'\nWith --app, it is an environment variable of that app, which its authors may set:\n" +
 					"  usher secret set DB_PASSWORD --app sales --file -",
 				Flags:  []cli.Flag{command.StringFlag("file", "FILE", "file with the value; - is standard input"), app()},
 				Action: p.Action(command.Exactly(1), secretSet),

@@ -64,6 +64,9 @@ type Options struct {
 	ReloadDelay func(document string) time.Duration
 	// Demo describes the cluster of usher demo to the built-in engine's pages. It is nil elsewhere.
 	Demo builtin.DemoFunc
+	// DemoEngine returns the URL of the engine that usher demo has started for this agent, which gets secrets even though it does not
+	// isolate its apps. It is nil elsewhere.
+	DemoEngine func() string
 	// DiskDelay is called within each write to the Raft log, so that tests can stall the disk. It may be nil.
 	DiskDelay func()
 	// LogBudget sets consensus.Config.LogBudget. It is for lab experiments.
@@ -120,7 +123,8 @@ type Agent struct {
 	ready    chan struct{}
 	stopping chan struct{} // closed when Run begins to stop
 
-	movingApps atomic.Bool // see MovesApps
+	failed     atomic.Bool // Run is stopping because of an error
+	movingApps atomic.Bool // see Saves
 }
 
 // listeners holds the listeners that serve users and operators.

@@ -164,7 +164,7 @@ func (a *Agent) openScheduler(r *running, changed <-chan struct{}) (err error) {
 		Rules: r.projection.TaskRules, Slots: a.runner.Slots, Programs: a.runner.Programs, StopTimeout: runStopTimeout,
 		Note: a.runner.Note, Stopping: a.stopping, Now: r.store.Now, Log: n.Log, Registerer: a.registry,
 		InEveryQuorum: r.store.InEveryQuorum, HasQuorum: func() bool { return r.store.Status().Quorum() },
-		Leaving: func() bool { return r.drain.restart.Leaving() },
+		Leaving: func() bool { return r.drain.restart.Leaving() }, HasFailed: a.failed.Load,
 	})
 	return err
 }
@@ -253,7 +253,8 @@ func (a *Agent) buildAdmin(r *running) {
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
 		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,
 		TryEngines: a.tryEngines, Inventory: r.inventory, Engines: a.engines.All, TLSPort: r.ports.TLSPort(), Homes: r.homes,
-		Pauses: r.homes, AppData: a.appDataLibrary,
+		DemoEngine: a.opts.DemoEngine,
+		Pauses:     r.homes, AppData: a.appDataLibrary,
 		Console: func(api http.Handler) http.Handler {
 			return console.New(console.Config{API: api, Now: n.Now, ValidateTask: run.Validate})
 		},

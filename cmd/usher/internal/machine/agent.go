@@ -97,6 +97,7 @@ func (h *Host) agentRun(c *cli.Context) (err error) {
 			Interrupted: func() bool { return len(h.Signals) > 0 },
 			ReadConfig:  h.configReader(c, file),
 			Demo:        demo.Describe(h.Program, c.String("demo"), cfg.DataDir),
+			DemoEngine:  demo.EngineOf(c.String("demo"), cfg.DataDir),
 			Binary:      newBinary(h.Program),
 		}
 		a, err := openWhenUnlocked(ctx, c.String("demo") != "", func() (RunningAgent, error) { return h.Node.Open(cfg, o) })
@@ -266,7 +267,7 @@ func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOp
 			}
 			return err
 		case <-extend:
-			if a.MovesApps() {
+			if a.Saves() {
 				n.send("EXTEND_TIMEOUT_USEC=60000000")
 				stopDeadline = time.After(s.stopTimeout)
 			}

@@ -16,7 +16,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
 apps=(shiny streamlit markdown quarto notebook)
-walls=(wall-shiny wall-streamlit wall-dash) # their scripts are incremental and live
+walls=(wall-shiny wall-dash wall-streamlit) # their scripts are incremental and live
 tools=/opt/tools # Quarto needs another pandoc than the frameworks have
 tool_packages=(quarto=1.9.38 rsync)
 

@@ -28,9 +28,10 @@ type App struct {
 // AppRefresh is the state of the script that refreshes an app's data. The time of data is when the script that wrote it began.
 type AppRefresh struct {
 	Task    string    `json:"task"`
-	Served  time.Time `json:"served,omitzero"` // the time of the oldest data that a node gives to new users; absent if none has any
-	Newest  time.Time `json:"newest,omitzero"` // the time of the latest output
-	Running bool      `json:"running"`         // a run is waiting or in progress
+	Served  time.Time `json:"served,omitzero"`   // the time of the oldest data that a node gives to new users; absent if none has any
+	Newest  time.Time `json:"newest,omitzero"`   // the time of the latest output
+	Running bool      `json:"running"`           // a run is waiting or in progress
+	Waiting bool      `json:"waiting,omitempty"` // that run waits for a node, or for its next attempt
 	Paused  bool      `json:"paused"`
 	Next    time.Time `json:"next,omitzero"` // absent while it is paused
 
@@ -97,6 +98,8 @@ type AppVersion struct {
 	Processes int       `json:"processes"`
 	Users     int       `json:"users"`
 	Started   time.Time `json:"started"` // of the oldest of them
+
+	Data time.Time `json:"data,omitzero"` // the time of the script's output that they have
 }
 
 // Apps is the response to GET /v1/apps.
@@ -134,7 +137,8 @@ type Trial struct {
 
 	Warning string `json:"warning,omitempty"` // the app is ready, but the check of a session has failed or has no result
 
-	OlderPages int `json:"older_pages,omitempty"` // if the app is ready: the open pages that remain on outdated processes
+	OlderPages   int `json:"older_pages,omitempty"`   // if the app is ready: the open pages that remain on outdated processes
+	OlderClients int `json:"older_clients,omitempty"` // likewise, the programs that an open event stream keeps there for a while
 
 	// Written lists the node's folders with files that an app without data: true has saved. Only a trial without an ID has it.
 	Written []string `json:"written,omitempty"`
@@ -157,6 +161,20 @@ type RollbackSpec struct {
 
 // CodeDetachesData (409) refuses to replace an app that has data: true with a version that says nothing about data.
 const CodeDetachesData Code = "detaches_data"
+
+// CodeDiscardsOutput (409) refuses a change of files that removes refresh.incremental from an app, or deletes the output of such an app.
+const CodeDiscardsOutput Code = "discards_output"
+
+// ParamDiscardOutput is the query parameter that makes a change despite CodeDiscardsOutput.
+const ParamDiscardOutput = "discard_output"
+
+type discardKey struct{}
+
+// DiscardingOutput returns a context with which ChangeFiles, DeployApp and the rollbacks send ParamDiscardOutput. Agents of earlier
+// releases reject that parameter, so use it only after CodeDiscardsOutput.
+func DiscardingOutput(ctx context.Context) context.Context {
+	return context.WithValue(ctx, discardKey{}, true)
+}
 
 // AppRemoval is the body of POST /v1/apps/{app}/remove.
 type AppRemoval struct {

@@ -39,6 +39,8 @@ func (h *handlers) appRoutes() []rest.Route {
 			func(c *rest.Call, q appQuery) (api.List[engineApps], error) {
 				return h.localApps(c.BoundedContext(), c, q)
 			}),
+		rest.InternalRoute(http.MethodGet, refreshOptionsPath, "Confirm that this agent knows refresh.incremental and refresh.live",
+			func(*rest.Call, api.Nothing) (api.Nothing, error) { return api.Nothing{}, nil }),
 	}
 }
 
@@ -58,6 +60,9 @@ type engineApps struct {
 	Trial engine.Trial           `json:"trial"`
 	Log   []engine.LogLine       `json:"log,omitempty"`
 	Data  string                 `json:"data,omitempty"` // the library for the apps' data
+
+	RefreshOptions  bool `json:"refresh_options,omitempty"`  // see engine.AppsReport
+	ConfinesSecrets bool `json:"confines_secrets,omitempty"` // see engine.AppsReport; an earlier agent does not pass it on
 }
 
 // servesApps reports whether an engine is running and serves the library of apps. An engine for another folder may have apps with the
@@ -85,6 +90,8 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 			Rules:         rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
 			StandardKinds: st.Report.Apps.StandardKinds, OwnHosts: st.Report.Apps.OwnHosts, Refreshes: st.Report.Apps.Refreshes,
 		}}
+		one.RefreshOptions = st.Report.Apps.RefreshOptions
+		one.ConfinesSecrets = st.Report.Apps.ConfinesSecrets
 		if owner := fsm.OwnerOf(v.Owners(), e.Name()); owner != nil && owner.Name == fsm.ClosedEngines && v.BeforeFirstApp(e.Name()) {
 			one.Unclaimed = excerpt.List(slices.Sorted(maps.Keys(appStates(st, ""))), 10, ", ")
 		}
@@ -344,7 +351,7 @@ func (h *handlers) trials(c *rest.Call, v fsm.View, app string, in api.TrialSpec
 		t := e.Trial
 		out = append(out, api.Trial{
 			Node: e.Node, State: t.State, Version: t.Version, Detail: t.Detail, Output: t.Output, Warning: t.Warning, Written: t.Written,
-			OlderPages: t.OlderPages,
+			OlderPages: t.OlderPages, OlderClients: t.OlderClients,
 		})
 	}
 	for _, n := range engines.Missing {

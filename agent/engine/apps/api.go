@@ -154,9 +154,10 @@ func (s *Server) getLoad(*http.Request) any {
 	r.ListTag = fmt.Sprintf("%.8x", sha256.Sum256(encode(s.documents())))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag, DataFolder: s.dataDir()}
+	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag, DataFolder: s.dataDir(), ConfinesSecrets: true}
 	r.Apps.StandardKinds, r.Apps.OwnHosts = !s.o.Config.recognizesMore, true
 	r.Apps.Refreshes = true
+	r.Apps.RefreshOptions = true
 	if s.retiring {
 		r.Apps.Retiring = s.o.Version
 	}

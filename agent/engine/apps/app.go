@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -44,6 +45,8 @@ var (
 type app struct {
 	name string
 	log  appLog
+
+	exchanging sync.Mutex // held while its processes get new output, and taken before Server.mu; see finishStart
 
 	versions []*version // oldest first; those before the last one that started are dropped
 	awaiting *version   // the newest code, while it lacks the output of its script; see receive
@@ -128,7 +131,7 @@ type process struct {
 
 	unanswered int // requests to which it has not begun to respond, in an app with data even if their clients have left
 
-	progressing int // responses that it is still streaming; see isProgress
+	progressing int // responses that it is still streaming; see countBody
 
 	share    float64   // the CPU seconds between the last two measurements
 	computed time.Time // when it last used the CPU noticeably
@@ -137,8 +140,11 @@ type process struct {
 
 	started    time.Time
 	outdatedAt time.Time // when adjust first found it outdated
+	renewed    bool      // the app's secrets or its address have changed since it started
 	reports    bool      // its launcher reports work; see readReports
 	reported   time.Time // when that was last so
+
+	leftBy []*session // the clients that have moved to a newer process; see hasClients
 
 	delayNoted time.Time // the beginning of the last stop for which noteDelays has named it
 
@@ -160,8 +166,11 @@ type process struct {
 	active     time.Time     // when it last received data or computed
 	received   atomic.Bool   // it has received data since the last measurement; the lock does not guard this
 
-	modified map[int64]bool  // the Unix times of the files in its copy
-	public   map[string]bool // the paths that a static app serves
+	modified atomic.Pointer[map[int64]bool] // the Unix times of the files in its copy; the lock does not guard this
+	public   map[string]bool                // the paths that a static app serves
+
+	follows *version // the later version whose output it has got, or nil; see runs
+	live    liveCopy
 
 	cursor    string    // the cursor to pass in the next GET sessions to this process
 	pollAfter time.Time // if the process does not offer GET sessions, when to try again
@@ -185,7 +194,9 @@ type session struct {
 
 	hasPage bool // it has loaded a page, opened a WebSocket, or made a request from a page
 	submits bool // it has submitted a form, and is following the redirects
-	gradio  gradioCalls
+
+	feeds  map[*process]int // open event streams; see isFeed
+	gradio gradioCalls
 
 	state     json.RawMessage // for session recovery; nil if there is none
 	saved     uint64          // the value of Server.saves at the last change of its state, which cursors are compared with
@@ -245,7 +256,7 @@ func (p *process) overran(now time.Time) bool {
 
 func (a *app) session(id string, now time.Time) *session {
 	if a.sessions[id] == nil {
-		a.sessions[id] = &session{id: id, used: now, sockets: map[*process]int{}}
+		a.sessions[id] = &session{id: id, used: now, sockets: map[*process]int{}, feeds: map[*process]int{}}
 	}
 	return a.sessions[id]
 }
@@ -263,7 +274,7 @@ func (a *app) users(now time.Time) map[*process]int {
 
 // current returns the processes of a version that accept new sessions.
 func (a *app) current(v *version) []*process {
-	return slices.DeleteFunc(slices.Clone(a.processes), func(p *process) bool { return p.version != v || p.outdated })
+	return slices.DeleteFunc(slices.Clone(a.processes), func(p *process) bool { return p.runs() != v || p.outdated })
 }
 
 func (a *app) newest() *version { return a.versions[len(a.versions)-1] }
@@ -273,7 +284,7 @@ func (a *app) newest() *version { return a.versions[len(a.versions)-1] }
 func (a *app) serving() (unbuilt *version) {
 	for _, p := range a.processes {
 		if p.ready && !p.outdated {
-			return p.version
+			return p.runs()
 		}
 	}
 	for _, v := range slices.Backward(a.versions) {
@@ -334,17 +345,17 @@ func (a *app) unused(now time.Time, room int64) (out []*process) {
 		idle := now.Sub(p.used) >= time.Duration(p.version.IdleTimeout)
 		others := func() []*process { return where(left, func(q *process) bool { return q != p }) }
 		blocksUser := p.silent(now, hungAfter) && now.Sub(p.awaited) < blockedAfter
+		isDeserted := p.outdated && users[p] == 0
 		switch {
 		case !p.ready || p.open > 0: // A process that is starting or serving a request keeps running.
 		case blocksUser:
 			out, left = append(out, p), others()
-		// An outdated process without users stops at its first rest, or a timer in it would keep it running.
-		case p.outdated && users[p] == 0 && !p.works(now):
-			if !a.hasPoller(p, now) {
-				out = append(out, p)
-			}
+		case isDeserted && a.hasPoller(p, now):
+		// Data can be renewed every minute, so such a process stops at its first rest, or timers would keep many of them running.
+		case isDeserted && a.hasOnlyOldData(p) && !p.works(now):
+			out = append(out, p)
 		case p.busy(now) && !p.overran(now):
-		case p.outdated && (idle || users[p] == 0):
+		case p.outdated && idle, isDeserted && !a.hasClients(p, now):
 			out = append(out, p)
 		case p.outdated:
 		// An idle process stays if a spare would have to replace it at once.
@@ -376,7 +387,7 @@ func (a *app) add(v *version) {
 // number is lower than before. It ends the outdated processes that are not ready yet.
 func (a *app) outdate(before int) {
 	for _, p := range slices.Clone(a.processes) {
-		i := slices.Index(a.versions, p.version)
+		i := slices.Index(a.versions, p.runs())
 		if p.outdated = p.outdated || i < 0 || i == 0 && p.number < before; p.outdated && !p.ready {
 			a.end(p, errUnused, time.Time{})
 		}
@@ -385,8 +396,14 @@ func (a *app) outdate(before int) {
 
 // started records that a process is ready, which completes a deployment or reload.
 func (a *app) started(p *process) {
+	p.ready = true
+	a.accept(p)
+}
+
+// accept makes the version that has started in a process the one that serves.
+func (a *app) accept(p *process) {
 	v := p.version
-	p.ready, v.failure, v.failures, v.retryAt = true, "", 0, time.Time{}
+	v.failure, v.failures, v.retryAt = "", 0, time.Time{}
 	a.interrupted, v.worked = false, true
 	replaces := a.versions[0] != v
 	// Drop the older versions. outdate then ends their processes that are still starting.

@@ -177,12 +177,8 @@ func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 		transport = finisher{s, v.process}
 	}
 
-	showsProgress := false
-	defer func() {
-		if showsProgress {
-			s.locked(func() { v.process.progressing-- })
-		}
-	}()
+	endBody := func() {}
+	defer func() { endBody() }()
 
 	// ReverseProxy is safe here, because the door has already rejected or removed the unsafe parts of a request that ReverseProxy would
 	// forward.
@@ -190,17 +186,13 @@ func (s *Server) forward(w http.ResponseWriter, assets *assetWriter, v *visit) {
 		Transport: transport, ErrorLog: logs.Std(s.o.Log, zerolog.DebugLevel),
 		ModifyResponse: func(resp *http.Response) error {
 			s.rewriteLocation(resp, v)
-			v.limitCaching(resp.Header)
+			v.limitCaching(resp)
 			if v.page || v.form {
 				redirects := resp.Header.Get("Location") != ""
 				s.locked(func() { v.session.submits = redirects && (v.form || v.session.submits) })
 			}
 
-			showsProgress = isProgress(v.Method, resp)
-			if showsProgress {
-				s.locked(func() { v.process.progressing++ })
-			}
-
+			endBody = s.countBody(v, resp)
 			if conn, ok := resp.Body.(io.ReadWriteCloser); ok && resp.StatusCode == http.StatusSwitchingProtocols {
 				resp.Body = watchedSocket{conn, v.process}
 			} else if v.getsResumeScript() {
@@ -249,6 +241,9 @@ func (s *Server) admit(v *visit, now time.Time) error {
 	u := a.session(v.Header.Get(headerSession), now)
 	u.hasPage = u.hasPage || v.showsPage()
 	if v.leaves(u, now) {
+		if u.isOutdatedClient() {
+			u.process.leftBy = append(u.process.leftBy, u)
+		}
 		u.process = nil
 		u.gradio = gradioCalls{}
 	}
@@ -308,6 +303,11 @@ func (s *Server) admit(v *visit, now time.Time) error {
 
 // leaves reports whether a visit takes its session away from its process.
 func (v *visit) leaves(u *session, now time.Time) bool {
+	// A report's process has no state to lose, and a page that polls its data wants the newest.
+	if p := u.process; p != nil && p.outdated && p.version.isReport() {
+		return true
+	}
+
 	if !u.isOutdatedClient() {
 		// Chromium marks the page that follows a form's redirect like a reload.
 		return v.page && u.leaves(v.reload() && !u.submits, v.inside(), now)
@@ -391,7 +391,7 @@ func (v *visit) rewrite(out *http.Request) {
 		out.Header.Set(headerPrefix, v.prefix)
 	}
 	// A file's time goes back in a rollback, so the browser's copy of a file from another version can be both newer and wrong.
-	if since, err := http.ParseTime(out.Header.Get("If-Modified-Since")); err == nil && !v.process.modified[since.Unix()] {
+	if since, err := http.ParseTime(out.Header.Get("If-Modified-Since")); err == nil && !v.process.hasFileOf(since) {
 		out.Header.Del("If-Modified-Since")
 	}
 	if !v.socket() { // Allow only WebSocket upgrades. After an upgrade to another protocol, a user could request any path.
@@ -444,8 +444,16 @@ func (s *Server) rewriteLocation(resp *http.Response, v *visit) {
 
 // limitCaching makes browsers check the app's own files before they reuse them. Otherwise they would keep an old file for a tenth of
 // its age, and miss deployments.
-func (v *visit) limitCaching(h http.Header) {
-	if at, err := http.ParseTime(h.Get("Last-Modified")); err == nil && v.process.modified[at.Unix()] && h.Get("Cache-Control") == "" {
+func (v *visit) limitCaching(resp *http.Response) {
+	h := resp.Header
+	modified := h.Get("Last-Modified")
+
+	// Shiny's 304 has no time. Without a header from here, the door's would replace the one that the browser has stored.
+	if resp.StatusCode == http.StatusNotModified {
+		modified = cmp.Or(modified, v.Header.Get("If-Modified-Since"))
+	}
+
+	if at, err := http.ParseTime(modified); err == nil && v.process.hasFileOf(at) && h.Get("Cache-Control") == "" {
 		h.Set("Cache-Control", "no-cache")
 	}
 }

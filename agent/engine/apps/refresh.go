@@ -33,6 +33,9 @@ type Refresh struct {
 	Zone     string   `json:"zone"`
 	Attempts int      `json:"attempts"`
 	Timeout  duration `json:"timeout"`
+
+	Incremental bool `json:"incremental"` // a run starts with the last output; see incremental.go
+	Live        bool `json:"live"`        // running processes get each new output; see live.go
 }
 
 func (r *Refresh) isInR() bool { return strings.EqualFold(path.Ext(r.Script), ".r") }
@@ -105,6 +108,12 @@ func RefreshIn(folder fs.FS) *Refresh {
 		return nil
 	}
 	return s.Refresh
+}
+
+// OpenPagesKeepData reports whether the app in a folder has a script whose output does not reach open pages.
+func OpenPagesKeepData(folder fs.FS) bool {
+	s, err := settingsIn(folder)
+	return err == nil && s.Refresh != nil && !s.Refresh.Live && s.Kind != "static"
 }
 
 // isReport reports whether the app is only the output of its script.

@@ -19,7 +19,7 @@ import (
 )
 
 // A stop signal aborts whatever R is doing, and makes Flask drop its requests. So a planned stop of an app with data first waits until the
-// process is at rest. It gets no new requests after app.end, but its pages stay connected. See ADR 0114 and 0121.
+// process is at rest. It gets no new requests after app.end, but its pages stay connected. See ADR 0121.
 //
 //	app.dismiss -> app.end -> at rest? (until busyGrace - exitGrace) -> signal -> exitGrace, or the rest of busyGrace -> kill
 

@@ -162,7 +162,7 @@ type RollbackSpec struct {
 // CodeDetachesData (409) refuses to replace an app that has data: true with a version that says nothing about data.
 const CodeDetachesData Code = "detaches_data"
 
-// CodeDiscardsOutput (409) refuses a change of files that removes refresh.incremental from an app, or deletes the output of such an app.
+// CodeDiscardsOutput (409) refuses a change of files that removes refresh.incremental from an app, or loses the output of such an app.
 const CodeDiscardsOutput Code = "discards_output"
 
 // ParamDiscardOutput is the query parameter that makes a change despite CodeDiscardsOutput.

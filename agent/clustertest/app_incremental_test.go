@@ -114,6 +114,8 @@ func TestHistoryOfAnIncrementalScriptEndsOnlyWithConsent(t *testing.T) {
 		for what, err := range map[string]error{
 			"deploying without incremental": deploy(ctx, filesOf("three", "24h")),
 			"deploying without refresh":     deploy(ctx, "main=plain"),
+			"deploying unrelated files":     deploy(ctx, "other=app"),
+			"copying a folder over it":      change(s.upload(s.sales, "sales/main=staging "+salesOutput+"=staging")...),
 			"rolling back to a full load":   rolledBack,
 			"uploading other settings":      change(s.upload(s.sales, "sales/usher-app.yaml={}")...),
 			"deleting the output":           change(api.FileChange{Path: salesOutput, Delete: true}),

@@ -26,8 +26,13 @@ func (h *handlers) checkHistories(c *rest.Call, changes []fsm.FileChange) error 
 	v := c.Backend().View()
 	for _, change := range changes {
 		app, file, _ := strings.Cut(change.Path, "/")
-		deletesOutput := file == fsm.OutputFile && change.Deleted
-		if file != appSettings && !deletesOutput || !isPresent(v.AppOutput(app)) {
+		output, hasOutput := v.AppOutput(app).Present()
+		isOtherFile := func(x fsm.FileChange) bool { return strings.HasPrefix(x.Path, app+"/") && !isOutput(x.Path) }
+
+		// Replacing only the output is a restore. Together with other files, it is a side effect, as of copying another app's folder.
+		replacesOutput := file == fsm.OutputFile && change.Content != output.Content && slices.ContainsFunc(changes, isOtherFile)
+		losesOutput := file == fsm.OutputFile && change.Deleted || replacesOutput
+		if file != appSettings && !losesOutput || !hasOutput {
 			continue
 		}
 
@@ -45,16 +50,16 @@ func (h *handlers) checkHistories(c *rest.Call, changes []fsm.FileChange) error 
 			return err
 		}
 		if !stays {
-			return discardsOutput(app, deletesOutput)
+			return discardsOutput(app, losesOutput)
 		}
 	}
 	return nil
 }
 
-func discardsOutput(app string, isDeletion bool) *api.Problem {
+func discardsOutput(app string, isOutput bool) *api.Problem {
 	cause := "the new " + appSettings + " lacks refresh.incremental"
-	if isDeletion {
-		cause = "this deletes " + fsm.OutputFile
+	if isOutput {
+		cause = "this deletes or replaces " + fsm.OutputFile
 	}
 	return rest.NewProblem(http.StatusConflict, api.CodeDiscardsOutput,
 		cause+", so app "+app+" would lose the output that its script has collected",
@@ -78,13 +83,17 @@ func (f appFolder) present() []fsm.FileChange {
 	return f.view.FilesAt(f.library, f.name, f.view.Revision())
 }
 
-// isRemovedBy reports whether changes delete all of an app's code.
+// isRemovedBy reports whether changes delete all of an app's code, and bring no other.
 func (f appFolder) isRemovedBy(changes []fsm.FileChange) bool {
 	left := len(f.changesTo(nil))
 	for _, change := range changes {
-		if change.Deleted && strings.HasPrefix(change.Path, f.name+"/") && !isOutput(change.Path) {
-			left--
+		if !strings.HasPrefix(change.Path, f.name+"/") || isOutput(change.Path) {
+			continue
 		}
+		if !change.Deleted {
+			return false
+		}
+		left--
 	}
 	return left <= 0
 }

@@ -88,7 +88,12 @@ func (h *handlers) putAppSecret(c *rest.Call, in api.SecretValue) (none api.Secr
 // processes that are not isolated yet. No feature level covers engines.
 func (h *handlers) checkAuthorsMaySet(c *rest.Call) error {
 	v := c.Backend().View()
-	engines := h.queryApps(c, v, appQuery{}).Items
+	found := h.queryApps(c, v, appQuery{})
+	if err := h.checkResponded(v, found.Missing); err != nil {
+		return err
+	}
+
+	engines := found.Items
 	self := cmp.Or(v.Node(c.Self()), &fsm.Node{})
 
 	for _, n := range v.Nodes() {

@@ -44,8 +44,12 @@ func (d Deps) RefreshEngine(c *rest.Call, r *apps.Refresh) (string, error) {
 
 	hasOptions := r.Incremental || r.Live
 	if hasOptions {
-		if old := d.agentsWithout(c, refreshOptionsPath); len(old) > 0 {
-			return "", refuse("the agent on "+old[0].Name, "finish the upgrade first")
+		old := d.agentsWithout(c, refreshOptionsPath)
+		if len(old.Items) > 0 {
+			return "", refuse("the agent on "+old.Items[0].Name, "finish the upgrade first")
+		}
+		if err := d.checkResponded(c.Backend().View(), old.Missing); err != nil {
+			return "", err
 		}
 	}
 
@@ -61,7 +65,7 @@ func (d Deps) RefreshEngine(c *rest.Call, r *apps.Refresh) (string, error) {
 
 // agentsWithout returns the running agents that lack an internal route, because they are of an earlier release. Even one without an engine
 // matters, because it can receive a deployment.
-func (d Deps) agentsWithout(c *rest.Call, path string) []api.Ref {
+func (d Deps) agentsWithout(c *rest.Call, path string) api.List[api.Ref] {
 	v := c.Backend().View()
 	state := d.Overview.State(v)
 	var others []api.Ref
@@ -78,7 +82,19 @@ func (d Deps) agentsWithout(c *rest.Call, path string) []api.Ref {
 		}
 		return nil, err
 	}
-	return fanout.Collect(c, others, nil, query, fanout.TopOfParts(len(others), func(a, b *api.Ref) int { return rest.ByName(*a, *b) })).Items
+	return fanout.Collect(c, others, nil, query, fanout.TopOfParts(len(others), func(a, b *api.Ref) int { return rest.ByName(*a, *b) }))
+}
+
+// checkResponded returns a problem if a running node is among those that a check of versions has missed. It may be the old one.
+func (d Deps) checkResponded(v fsm.View, missing []api.Ref) error {
+	state := d.Overview.State(v)
+	for _, n := range missing {
+		if state.Alive(n.ID) {
+			return rest.NewProblem(http.StatusBadGateway, api.CodeUnreachable,
+				"cannot check the version of "+n.Name+", which did not respond; nothing was changed", "try again")
+		}
+	}
+	return nil
 }
 
 // servedData is the data that one node gives to the new users of an app.

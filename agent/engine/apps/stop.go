@@ -26,7 +26,7 @@ import (
 const (
 	restFor   = 250 * time.Millisecond // how long a process must be at rest, because a click reaches its handler only after a moment
 	chattyFor = 5 * time.Second        // after this time, messages from open pages no longer prolong the wait
-	quietFor  = 2 * time.Second        // how long it must not have computed or changed its data, because work in the background pauses for the disk or the network
+	quietFor  = 2 * time.Second        // how long it must not have computed or saved, because background work pauses for the disk or the network
 
 	// workingFile exists in a process's temporary directory while its launcher knows of work that no request shows.
 	workingFile = "usher-working"

@@ -174,7 +174,7 @@ func TestFailedRunWarningSuggestsShowingTheOutput(t *testing.T) {
 		id, fence := r.tr.claimed(t, "load")
 		r.tr.Must(t, &fsm.StartOccurrence{OccurrenceID: id, Fence: fence, Node: n1})
 		r.tr.Must(t, &fsm.FinishOccurrence{OccurrenceID: id, Fence: fence, Node: n1, Error: "exit status 1", Output: "login refused"})
-		for _, want := range []string{"usher task output load", "usher task output '" + id.String() + "'"} {
+		for _, want := range []string{"usher task output load", "usher task output " + id.String()} {
 			all, err := r.local(n1).Warnings(t.Context())
 			if err != nil || !slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.Next == want }) {
 				t.Errorf("Warnings = %+v, %v; want the next step %q", all.Items, err, want)

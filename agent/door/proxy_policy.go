@@ -62,7 +62,8 @@ func nextStep(a routeAttempt) step {
 
 	// Only an open session has work to wait for: on an engine that is silent but not dead yet, or that may be restarting.
 	mayRestart := a.Refusal == session.RefusedDead && a.DeadFor < a.failAfter
-	mayWait := !a.opening && (a.Silent || mayRestart) && (!a.isWaiting || a.hasPatience)
+	hasTime := !a.isWaiting || a.hasPatience
+	mayWait := !a.opening && (a.Silent || mayRestart) && hasTime
 
 	// Another route is faster than a wait. Other requests than uploads wait only once they have no such route, and then stay on this one.
 	waitsFirst := holdsUpload && mayWait

@@ -41,7 +41,7 @@ func (h *handlers) checkHistories(c *rest.Call, changes []fsm.FileChange) error 
 		if err != nil {
 			return err
 		}
-		if !was || f.isRemovedBy(changes) { // Whoever removes a whole app means its output too.
+		if !was || f.isRemovedBy(changes) { // The removal of a whole app includes its output.
 			continue
 		}
 

@@ -189,7 +189,8 @@ func (s *Server) authorize(
 		if why != "" {
 			return fsm.Actor{}, Unauthenticated(why)
 		}
-		if byOperator && (who.Role.Includes(kind.Role()) || controlsOwnTask(v, who, cmd) || setsAppSecret(who, cmd)) {
+		hasRight := who.Role.Includes(kind.Role()) || controlsOwnTask(v, who, cmd) || setsAppSecret(who, cmd)
+		if byOperator && hasRight {
 			if refused := checkPermission(v, who, cmd); refused != nil {
 				return fsm.Actor{}, refused
 			}

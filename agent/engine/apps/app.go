@@ -143,6 +143,7 @@ type process struct {
 	renewed    bool      // the app's secrets or its address have changed since it started
 	reports    bool      // its launcher reports work; see readReports
 	reported   time.Time // when that was last so
+	saves      bool      // it has just written to its data; see readSaves
 
 	leftBy []*session // the clients that have moved to a newer process; see hasClients
 

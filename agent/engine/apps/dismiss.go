@@ -13,6 +13,11 @@ import (
 const (
 	serveFor   = busyGrace - time.Minute // after this time, new requests wait in any case, because a busy app rests only without them
 	stopLapses = 30 * time.Second        // a stop that is not requested again for this long has been given up
+
+	// Writes to the data may come from requests, from a job that no launcher knows of, or from a timer that never ends. If they outlast
+	// saveHold, in which new requests wait, the app serves again. After saveFor, they no longer put the stop off.
+	saveHold = 5 * time.Second
+	saveFor  = time.Minute
 )
 
 // requestStop begins a planned stop of the app, or confirms that it is still wanted.
@@ -28,6 +33,11 @@ func (a *app) mayPutOff(p *process, now time.Time) bool {
 	return p.ready && !p.isHung(now) && now.Sub(a.stopBegan) < serveFor
 }
 
+// awaitsSave reports whether a requested stop can still wait for a process's writes to its data.
+func (a *app) awaitsSave(p *process, now time.Time) bool {
+	return p.saves && a.mayPutOff(p, now) && now.Sub(a.stopBegan) < saveFor
+}
+
 // servesOn reports whether an app gets new requests although its stop has been requested. Holding them would not shorten work in the
 // background or a streamed response, and would keep a client from getting its result.
 func (a *app) servesOn(now time.Time) bool {
@@ -38,7 +48,10 @@ func (a *app) servesOn(now time.Time) bool {
 		}
 	}
 
-	hasJob := func(p *process) bool { return (p.reports || p.progressing > 0) && a.mayPutOff(p, now) }
+	hasJob := func(p *process) bool {
+		savesInBackground := a.awaitsSave(p, now) && now.Sub(a.stopBegan) >= saveHold
+		return savesInBackground || (p.reports || p.progressing > 0) && a.mayPutOff(p, now)
+	}
 	return slices.ContainsFunc(a.processes, hasJob)
 }
 
@@ -51,7 +64,7 @@ func (a *app) delaying(now time.Time) []*process {
 
 	return where(a.processes, func(p *process) bool {
 		works := p.reports || p.progressing > 0 || p.unanswered > 0
-		return works && a.mayPutOff(p, now)
+		return a.awaitsSave(p, now) || works && a.mayPutOff(p, now)
 	})
 }
 
@@ -63,7 +76,8 @@ func (a *app) dismiss(all []*process, now time.Time) {
 	a.requestStop(now)
 
 	// An ended process cannot serve again, and a request in progress may yet begin work in the background.
-	waits := a.servesOn(now) || slices.ContainsFunc(all, func(p *process) bool { return p.unanswered > 0 && a.mayPutOff(p, now) })
+	mayWork := func(p *process) bool { return a.awaitsSave(p, now) || p.unanswered > 0 && a.mayPutOff(p, now) }
+	waits := a.servesOn(now) || slices.ContainsFunc(all, mayWork)
 	for _, p := range all {
 		if !waits || !p.ready {
 			p.dismissed = a.stopBegan

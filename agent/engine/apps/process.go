@@ -182,6 +182,9 @@ func (s *Server) awaitLaunch(ctx context.Context, p *process) error {
 		s.pollAll(ctx) // The sessions are about to lose their process.
 	}
 	s.readReports(p.app)
+	if single {
+		s.readSaves(p.app)
+	}
 	if !s.await(ctx, func() bool { return p.app.launch(p, time.Now()) }) {
 		return cmp.Or(context.Cause(ctx), errUnused)
 	}
@@ -425,6 +428,12 @@ func (s *Server) maintain() {
 		})
 		for _, a := range s.allApps() {
 			s.readReports(a)
+
+			var stops bool
+			s.locked(func() { stops = time.Since(a.stopRequested) <= stopLapses })
+			if stops {
+				s.readSaves(a)
+			}
 		}
 
 		free, total := s.o.system.memory()

@@ -11,6 +11,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -303,9 +304,12 @@ func (s *Server) admit(v *visit, now time.Time) error {
 
 // leaves reports whether a visit takes its session away from its process.
 func (v *visit) leaves(u *session, now time.Time) bool {
-	// A report's process has no state to lose, and a page that polls its data wants the newest.
+	// A report's process has no state to lose, and a page that polls its data wants the newest. But a file that only the earlier output has,
+	// such as a figure with a new name in each run, must not vanish from under an open page.
 	if p := u.process; p != nil && p.outdated && p.version.isReport() {
-		return true
+		name, _ := url.PathUnescape(strings.TrimPrefix(v.rest, "/"))
+		lacksIt := func(q *process) bool { return q.ready && !q.outdated && !q.public[name] }
+		return !p.public[name] || !slices.ContainsFunc(p.app.processes, lacksIt)
 	}
 
 	if !u.isOutdatedClient() {

@@ -324,12 +324,13 @@ func TestAppGetsTheEmptyDirectoriesOfItsLatestOutput(t *testing.T) {
 func TestOpenReportGetsTheNewestOutputAtEveryRequest(t *testing.T) {
 	withScriptServer(t, func(w *scriptServer) {
 		w.deploy("a/"+settingsFile, reportConfig, "a/r.py", "code")
-		w.refresh(writes("output/index.html", "page", "output/v.txt", "1"))
+		w.refresh(writes("output/index.html", "page", "output/v.txt", "1", "output/plot-1.js", "plot"))
 		w.page("u", "/a/")
 		w.equal("what the page polls first", w.get("u", "/a/v.txt"), "200 1")
 
 		w.refresh(writes("output/index.html", "page", "output/v.txt", "2"))
 		w.wait(time.Second)
+		w.equal("a file that only the page's own output has", w.get("u", "/a/plot-1.js"), "200 plot")
 		w.equal("what the page polls", w.get("u", "/a/v.txt"), "200 2")
 	})
 }

@@ -100,6 +100,13 @@ func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
 	for rested := false; limit.Err() == nil; _ = cadence.Sleep(limit, restFor) {
 		// The data is examined only before the first of the probes, because an app may record each request there.
 		isSaving := !rested && s.changesData(p)
+
+		// A timer would keep the app from serving for minutes. The writes of the last requests have ended after saveHold.
+		isEndless := isSaving && time.Since(p.stopped) >= saveFor && time.Since(began) >= saveHold
+		if isEndless && s.isAtRest(limit, p) {
+			return true
+		}
+
 		atRest := !isSaving && s.isAtRest(limit, p)
 		gotMessage := p.received.Swap(false) && time.Since(began) < chattyFor
 		if rested && atRest && !gotMessage {
@@ -134,6 +141,17 @@ func (s *Server) readReports(a *app) {
 				p.reported = time.Now()
 			}
 		})
+	}
+}
+
+// readSaves records which of an app's processes have just written to its data. It lists that folder, so call it only for a stop.
+func (s *Server) readSaves(a *app) {
+	var all []*process
+	s.locked(func() { all = slices.Clone(a.launched) })
+
+	for _, p := range all {
+		saves := s.changesData(p)
+		s.locked(func() { p.saves = saves })
 	}
 }
 
@@ -207,6 +225,7 @@ func (s *Server) postStop(r *http.Request) any {
 		s.pollAll(r.Context())
 	}
 	s.readReports(a)
+	s.readSaves(a)
 
 	var out engine.Stop
 	s.update(func() { out.State = a.advanceStop(req.Held, time.Now()) })

@@ -193,7 +193,7 @@ func TestAppWithDataIsNotAtRestWhileItChangesThatData(t *testing.T) {
 				w.get("program", "/a/")
 
 				testkit.OK(t, os.WriteFile(file, []byte("row"), 0o600))
-				for i := range 60 {
+				for i := range 30 {
 					testkit.OK(t, os.Chtimes(file, time.Now(), time.Now())) // A write would set the real time.
 					if i == 1 {
 						w.write("a/main", "two")
@@ -210,4 +210,37 @@ func TestAppWithDataIsNotAtRestWhileItChangesThatData(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAppWhoseTimerKeepsSavingServesUntilItIsReplacedAfterAMinute(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		file := filepath.Join(filepath.Dir(w.o.Dir), "app-data", "a", "rows.csv")
+		testkit.OK(t, os.MkdirAll(filepath.Dir(file), 0o700))
+		testkit.OK(t, os.WriteFile(file, []byte("row"), 0o600))
+		w.deploy("a/main", "one", "a/"+settingsFile, "max_processes: 1")
+		w.get("program", "/a/")
+
+		done := make(chan struct{})
+		defer close(done)
+		go func() {
+			for {
+				_ = os.Chtimes(file, time.Now(), time.Now()) // A write would set the real time.
+				select {
+				case <-time.After(time.Second):
+				case <-done:
+					return
+				}
+			}
+		}()
+
+		w.write("a/main", "two")
+		w.api("POST", "changed", "{}")
+		for began := time.Now(); time.Since(began) < saveFor+3*saveHold; w.wait(time.Second) {
+			asked := time.Now()
+			if got := w.get("program", "/a/"); !strings.HasPrefix(got, "200") || time.Since(asked) > 2*saveHold {
+				t.Fatalf("after %v, a request got %q in %v, want a response within seconds", asked.Sub(began), got, time.Since(asked))
+			}
+		}
+		w.has(w.appLog(), "[1] usher: stopped", "still working")
+	})
 }

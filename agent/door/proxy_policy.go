@@ -171,10 +171,12 @@ func (a attempt) nextAction() (action, *page.Problem) {
 		}
 		return retryEngine, page.ConnectionLost
 	}
+
 	// A session that is not open yet has no work to lose, so any other refusal sends it to another engine.
 	if a.opening {
 		return moveSession, page.NoEngine
 	}
+
 	switch a.Refusal {
 	case session.RefusedDead:
 		if left := a.failAfter - a.DeadFor; left > 0 {

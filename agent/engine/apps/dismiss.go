@@ -50,7 +50,8 @@ func (a *app) servesOn(now time.Time) bool {
 
 	hasJob := func(p *process) bool {
 		savesInBackground := a.awaitsSave(p, now) && now.Sub(a.stopBegan) >= saveHold
-		return savesInBackground || (p.reports || p.progressing > 0) && a.mayPutOff(p, now)
+		works := p.reports || p.progressing > 0
+		return savesInBackground || works && a.mayPutOff(p, now)
 	}
 	return slices.ContainsFunc(a.processes, hasJob)
 }

@@ -113,7 +113,10 @@ func RefreshIn(folder fs.FS) *Refresh {
 // OpenPagesKeepData reports whether the app in a folder has a script whose output does not reach open pages.
 func OpenPagesKeepData(folder fs.FS) bool {
 	s, err := settingsIn(folder)
-	return err == nil && s.Refresh != nil && !s.Refresh.Live && s.Kind != "static"
+	if err != nil || s.Refresh == nil {
+		return false
+	}
+	return !s.Refresh.Live && s.Kind != "static"
 }
 
 // isReport reports whether the app is only the output of its script.

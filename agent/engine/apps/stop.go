@@ -81,7 +81,7 @@ func (s *Server) untilSignal(ctx context.Context, p *process, out *output) (_ co
 // interrupts waits until a process with data or a job in the background is at rest, or ctx ends with its exit or an excess of memory. It
 // reports whether a signal now interrupts any work.
 func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
-	var waits, works bool
+	var waits, works, wasUnused bool
 	began := time.Now()
 	s.locked(func() {
 		hasData := p.version.single || p.app.hasFolder
@@ -89,6 +89,7 @@ func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
 		canFinish := p.ready && !p.isHung(began)
 		waits = canFinish && (hasData || hasJob)
 		works = p.works(began)
+		wasUnused = p.dismissed.IsZero() && errors.Is(p.ended, errUnused)
 	})
 	if !waits {
 		return works
@@ -98,11 +99,12 @@ func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
 	defer cancel()
 	defer time.AfterFunc(blockedAfter, func() { out.note(waitingText) }).Stop()
 	for rested := false; limit.Err() == nil; _ = cadence.Sleep(limit, restFor) {
-		// The data is examined only before the first of the probes, because an app may record each request there.
-		isSaving := !rested && s.changesData(p)
+		// The data is examined only before the first of the probes, because an app may record each request there. In a process that
+		// nobody has used for a long time, writes come from a timer.
+		isSaving := !rested && !wasUnused && s.changesData(p)
 
-		// A timer would keep the app from serving for minutes. The writes of the last requests have ended after saveHold.
-		isEndless := isSaving && time.Since(p.stopped) >= saveFor && time.Since(began) >= saveHold
+		// The app cannot serve during this wait, so only the writes of the last requests get time here. See awaitsSave for the others.
+		isEndless := isSaving && time.Since(began) >= saveHold
 		if isEndless && s.isAtRest(limit, p) {
 			return true
 		}

@@ -212,26 +212,32 @@ func TestAppWithDataIsNotAtRestWhileItChangesThatData(t *testing.T) {
 	}
 }
 
+// saveEverySecond acts as a timer in the app a that writes to its data, until stop is called.
+func saveEverySecond(t *testing.T, w *testServer) (stop func()) {
+	t.Helper()
+	file := filepath.Join(filepath.Dir(w.o.Dir), "app-data", "a", "rows.csv")
+	testkit.OK(t, os.MkdirAll(filepath.Dir(file), 0o700))
+	testkit.OK(t, os.WriteFile(file, []byte("row"), 0o600))
+
+	done := make(chan struct{})
+	go func() {
+		for {
+			_ = os.Chtimes(file, time.Now(), time.Now()) // A write would set the real time.
+			select {
+			case <-time.After(time.Second):
+			case <-done:
+				return
+			}
+		}
+	}()
+	return func() { close(done) }
+}
+
 func TestAppWhoseTimerKeepsSavingServesUntilItIsReplacedAfterAMinute(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
-		file := filepath.Join(filepath.Dir(w.o.Dir), "app-data", "a", "rows.csv")
-		testkit.OK(t, os.MkdirAll(filepath.Dir(file), 0o700))
-		testkit.OK(t, os.WriteFile(file, []byte("row"), 0o600))
+		defer saveEverySecond(t, w)()
 		w.deploy("a/main", "one", "a/"+settingsFile, "max_processes: 1")
 		w.get("program", "/a/")
-
-		done := make(chan struct{})
-		defer close(done)
-		go func() {
-			for {
-				_ = os.Chtimes(file, time.Now(), time.Now()) // A write would set the real time.
-				select {
-				case <-time.After(time.Second):
-				case <-done:
-					return
-				}
-			}
-		}()
 
 		w.write("a/main", "two")
 		w.api("POST", "changed", "{}")
@@ -242,5 +248,31 @@ func TestAppWhoseTimerKeepsSavingServesUntilItIsReplacedAfterAMinute(t *testing.
 			}
 		}
 		w.has(w.appLog(), "[1] usher: stopped", "still working")
+	})
+}
+
+func TestTimerThatKeepsSavingDoesNotDelayTheStopOfAnIdleProcess(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		defer saveEverySecond(t, w)()
+		w.deploy("a/main", "one", "a/"+settingsFile, "max_processes: 1\nidle_timeout: 1m")
+		w.get("program", "/a/")
+
+		w.wait(time.Minute + 3*time.Second)
+		w.has(w.appLog(), "[1] usher: stopped", "!still working")
+	})
+}
+
+func TestTimerThatKeepsSavingDelaysTheStopOfTheEngineOnlyBySeconds(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		defer saveEverySecond(t, w)()
+		w.deploy("a/main", "one", "a/"+settingsFile, "max_processes: 1")
+		w.get("program", "/a/")
+
+		began := time.Now()
+		w.stop()
+		if took := time.Since(began); took < saveHold || took > 2*saveHold {
+			t.Errorf("the engine stopped after %v, want %v to %v", took, saveHold, 2*saveHold)
+		}
+		w.open()
 	})
 }

@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mostKeepAlives is the kernel's largest count of unanswered keepalives. At two seconds each, it lasts longer than Go's default of 150.
-const mostKeepAlives = 127
+// watchedKeepAlives is the count of unanswered keepalives that ends a watched connection. At two seconds each, it lasts the same 150 seconds
+// as Go's default. A longer time would keep a download from a lost machine hanging.
+const watchedKeepAlives = 75
 
 func (s connSocket) Watch() (a Acks) {
 	checkSocket(s.conn, func(fd int) bool {
@@ -21,7 +22,7 @@ func (s connSocket) Watch() (a Acks) {
 func WatchDescriptor(fd int) Acks {
 	// Setting the idle time again would send further keepalives, and use up the count sooner. After an error, the usual ones continue.
 	count, _ := unix.GetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPCNT)
-	if count != mostKeepAlives && unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, mostKeepAlives) == nil {
+	if count != watchedKeepAlives && unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, watchedKeepAlives) == nil {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 2)
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 2)
 	}

@@ -150,3 +150,31 @@ func TestAcksShowWhetherTheKeepAlivesOfAQuietConnectionArrive(t *testing.T) {
 		t.Errorf("Watch = %+v after Close, want it closed", got)
 	}
 }
+
+func TestWatchedConnectionToALostMachineLastsAsLongAsAnyOther(t *testing.T) {
+	ln, err := System{}.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	testkit.OK(t, err)
+	defer ln.Close()
+	conn, err := net.Dial("tcp", ln.Addr().String())
+	testkit.OK(t, err)
+	defer conn.Close()
+
+	lasts := func() (seconds int) {
+		checkSocket(conn, func(fd int) bool {
+			option := func(name int) int {
+				value, err := unix.GetsockoptInt(fd, unix.IPPROTO_TCP, name)
+				testkit.OK(t, err)
+				return value
+			}
+			seconds = option(unix.TCP_KEEPIDLE) + option(unix.TCP_KEEPCNT)*option(unix.TCP_KEEPINTVL)
+			return true
+		})
+		return seconds
+	}
+
+	usual := lasts()
+	SocketOf(conn).Watch()
+	if got := lasts(); got < usual || got > usual+5 {
+		t.Errorf("the kernel gives up after %d s, want the usual %d s, or a few more", got, usual)
+	}
+}

@@ -340,7 +340,7 @@ func TestGrantRefusesASecondPattern(t *testing.T) {
 	}
 }
 
-func TestRepeatedGrantAddStoresNoCopy(t *testing.T) {
+func TestRepeatedGrantAddStoresItsOwnGrantAndNamesTheEqualOne(t *testing.T) {
 	stored := api.Grant{Name: "people", GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hr/*", Reach: "path"}}
 	stored.To = []string{"user:a", "group:hr"}
 	for args, isNew := range map[string]bool{
@@ -351,12 +351,11 @@ func TestRepeatedGrantAddStoresNoCopy(t *testing.T) {
 	} {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.on("GET /v1/grants", api.List[api.Grant]{Items: []api.Grant{stored}})
-		server.on("GET /v1/grants/people", stored)
 		server.on("PUT /v1/grants/hr", api.Grant{})
 
 		got := runCommand(t, f, server, strings.Fields("grant add --yes --application wiki --path /hr/* "+args)...)
-		if strings.Contains(got, "PUT /v1/grants/") != isNew || strings.Contains(got, "grant people already gives") == isNew {
-			t.Errorf("%s\nwant a new grant: %t, and otherwise the name of the equal one", got, isNew)
+		if !strings.Contains(got, "PUT /v1/grants/hr") || strings.Contains(got, "grant people already gives") == isNew {
+			t.Errorf("%s\nwant a new grant, and a warning that names an equal one: %t", got, !isNew)
 		}
 	}
 }

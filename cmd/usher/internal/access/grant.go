@@ -122,10 +122,9 @@ func grantAdd(c *command.Call) error {
 
 	names := []string{c.Arg(0)}
 	if names[0] == "" {
-		// With a copy, removing one of the two would revoke nothing.
-		if g, exists := equalGrant(c, spec); exists {
-			c.Warn("grant %s already gives this access, so nothing was added", g.Name)
-			return grantAdded(c, g, known)
+		// The equal grant is not reused, because a script that gives temporary access would later remove it.
+		if name, exists := equalGrant(c, spec); exists {
+			c.Warn("grant %s already gives this access; to revoke it later, remove both grants", name)
 		}
 		names = peer.NamesAfter(spec.Document+spec.Path, cmp.Or(spec.Application, fsm.DefaultApplication))
 	}
@@ -143,8 +142,8 @@ func grantAdd(c *command.Call) error {
 	return command.Failed("change it with usher grant set, or choose another name", "there is already a grant %s", names[len(names)-1])
 }
 
-// equalGrant returns a stored grant that is the same as a new one would be. It finds none if the grants cannot be read.
-func equalGrant(c *command.Call, spec api.GrantSpec) (api.Grant, bool) {
+// equalGrant returns the name of a stored grant that is the same as a new one would be. It finds none if the grants cannot be read.
+func equalGrant(c *command.Call, spec api.GrantSpec) (name string, exists bool) {
 	if spec.Path != "" {
 		spec.Reach = cmp.Or(spec.Reach, fsm.ReachPath)
 	}
@@ -153,12 +152,10 @@ func equalGrant(c *command.Call, spec api.GrantSpec) (api.Grant, bool) {
 	for _, g := range all.Items {
 		samePlace := g.Application == spec.Application && g.Document == spec.Document && g.Path == spec.Path
 		if samePlace && g.Reach == spec.Reach && maps.Equal(grantees(g.To), grantees(spec.To)) {
-			full, err := command.InvokeWith(c, c.API.Grant, g.Name) // The list omits the warnings.
-			full.IfRemoved = nil
-			return full, err == nil
+			return g.Name, true
 		}
 	}
-	return api.Grant{}, false
+	return "", false
 }
 
 // grantees returns the entries of a grant's To as a set, with groups spelled as the door compares them.

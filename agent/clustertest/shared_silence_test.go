@@ -44,7 +44,7 @@ func TestUsersLeaveAServerThatWasFrozenBeforeItsMachineDied(t *testing.T) {
 				const frozen = 30 * time.Second
 				c.servers[0].probeTime.Store(int64(time.Hour))
 				if fullAfter < frozen {
-					c.block(frozen, fullAfter)
+					c.block(2*frozen, fullAfter) // It must not recover at the moment at which it loses power.
 				}
 				time.Sleep(frozen - min(fullAfter, frozen/2))
 				c.Net.Isolate(c.servers[0].node.Host)
@@ -60,6 +60,31 @@ func TestUsersLeaveAServerThatWasFrozenBeforeItsMachineDied(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestUsersOfEveryDoorLeaveALostServerToWhichOnlyOneHadAConnection(t *testing.T) {
+	testtier.Cluster(t, "runs a cluster for minutes of fake time")
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 2)
+		c.share()
+		first, second := c.userOn("wiki", c.Node(1)), c.userOn("wiki", c.Node(2))
+		ws, _ := first.dialEcho()
+		defer ws.CloseNow()
+		time.Sleep(90 * time.Second) // The other connections expire.
+
+		c.block(time.Minute, 0)
+		time.Sleep(40 * time.Second)
+		c.Net.Isolate(c.servers[0].node.Host)
+
+		began := time.Now()
+		c.wantServer("at the door without a connection", second, "wiki-2")
+		c.wantServer("at the door with one", first, "wiki-2")
+		if took := time.Since(began); took > time.Minute {
+			t.Errorf("the users moved after %v, want at most a minute", took)
+		}
+		c.Net.HealAll()
+	})
 }
 
 func TestServerWithAFullQueueKeepsItsUsersAndTheirRequests(t *testing.T) {

@@ -148,6 +148,7 @@ FILE
 # as_engine COMMAND... runs a command as the user of the engine for apps.
 as_engine() { guest setpriv --reuid usher-apps --regid "$(stat -c %g "$work/root/srv/usher")" --clear-groups "$@"; }
 run_on() { guest usher task run "$1" --node "$2" --wait || { guest usher task output "$1" && false; }; }
+both_offer_jobs() { guest usher --output json node list | jq -e '[.items[] | select(.programs | index("publish"))] | length == 2' >/dev/null; }
 has_results() { as_engine /opt/jobs.sh "$1" report | diff "$work/wanted" -; }
 
 # compare_jobs runs jobs.sh on a plain directory, and as tasks on alternating nodes in both modes of a library.
@@ -159,6 +160,7 @@ compare_jobs() {
   expect "the agent gets the jobs" guest systemctl restart usher
   nodes=(second "$(guest usher --output json node list | jq -r '.items[0].name')")
   join_second
+  expect "both nodes offer the jobs" soon both_offer_jobs
   for mode in publish folder; do
     expect "a library in the mode $mode" guest usher library add "$mode" --mode "$mode"
     expect "a task for the jobs" guest usher task add "$mode" --program "$mode" --every 24h --writes "$mode/out" --attempts 1

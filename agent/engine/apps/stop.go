@@ -99,8 +99,8 @@ func (s *Server) interrupts(ctx context.Context, p *process, out *output) bool {
 	defer cancel()
 	defer time.AfterFunc(blockedAfter, func() { out.note(waitingText) }).Stop()
 	for rested := false; limit.Err() == nil; _ = cadence.Sleep(limit, restFor) {
-		// The data is examined only before the first of the probes, because an app may record each request there. In a process that
-		// nobody has used for a long time, writes come from a timer.
+		// The data is examined only before the first of the probes, because an app may record each request there. A process that is
+		// ended as unused gets no time for writes: they come from a timer, or its data is about to be restored or removed.
 		isSaving := !rested && !wasUnused && s.changesData(p)
 
 		// The app cannot serve during this wait, so only the writes of the last requests get time here. See awaitsSave for the others.

@@ -124,7 +124,7 @@ func grantAdd(c *command.Call) error {
 	if names[0] == "" {
 		// The equal grant is not reused, because a script that gives temporary access would later remove it.
 		if name, exists := equalGrant(c, spec); exists {
-			c.Warn("grant %s already gives this access; to revoke it later, remove both grants", name)
+			c.Warn("grant %s already gives this access; to revoke it later, remove every copy that usher grant list shows", name)
 		}
 		names = peer.NamesAfter(spec.Document+spec.Path, cmp.Or(spec.Application, fsm.DefaultApplication))
 	}

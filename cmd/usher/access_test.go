@@ -343,19 +343,19 @@ func TestGrantRefusesASecondPattern(t *testing.T) {
 func TestRepeatedGrantAddStoresItsOwnGrantAndNamesTheEqualOne(t *testing.T) {
 	stored := api.Grant{Name: "people", GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hr/*", Reach: "path"}}
 	stored.To = []string{"user:a", "group:hr"}
-	for args, isNew := range map[string]bool{
-		"--to group:HR --to user:a": false,
-		"--to user:a":               true,
-		"--to user:a --to group:hr --reach application": true,
-		"--to user:a --to group:hr hr":                  true,
+	for args, warns := range map[string]bool{
+		"--to group:HR --to user:a": true,
+		"--to user:a":               false,
+		"--to user:a --to group:hr --reach application": false,
+		"--to user:a --to group:hr hr":                  false,
 	} {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.on("GET /v1/grants", api.List[api.Grant]{Items: []api.Grant{stored}})
 		server.on("PUT /v1/grants/hr", api.Grant{})
 
 		got := runCommand(t, f, server, strings.Fields("grant add --yes --application wiki --path /hr/* "+args)...)
-		if !strings.Contains(got, "PUT /v1/grants/hr") || strings.Contains(got, "grant people already gives") == isNew {
-			t.Errorf("%s\nwant a new grant, and a warning that names an equal one: %t", got, !isNew)
+		if !strings.Contains(got, "PUT /v1/grants/hr") || strings.Contains(got, "grant people already gives") != warns {
+			t.Errorf("%s\nwant a new grant, and a warning that names an equal one: %t", got, warns)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func folderOf(name string) string {
 // plain lists the packages that may not import third-party modules.
 var plain = []string{
 	"agent/api", "agent/base/durable", "agent/base/egress", "agent/cluster/backup", "agent/library/content", "agent/scheduler/output",
-	"agent/wire/http1", "agent/wire/proxyproto", "agent/wire/wiretest", "fsm/peer", "fsm/internal/seatoracle",
+	"agent/wire/http1", "agent/wire/proxyproto", "agent/wire/wiretest", "fsm/peer", "fsm/unicode15", "fsm/internal/seatoracle",
 	"cmd/usher/internal/migrate/qlikview", "cmd/usher/internal/migrate/qliksense",
 }
 
@@ -109,7 +109,7 @@ func TestPackagesImportOnlyWhatTheirLayerAllows(t *testing.T) {
 			if users, ok := confined[imp]; ok && !slices.Contains(users, name) && !slices.Contains(users, folder) {
 				t.Errorf("%s imports %s, which only %v may import", name, imp, users)
 			}
-			if (name == "fsm" || name == "fsm/peer") && slices.Contains(nondeterministic, imp) {
+			if folder == "fsm" && slices.Contains(nondeterministic, imp) {
 				t.Errorf("%s imports %s: replicas would differ", name, imp)
 			}
 			to, ours := strings.CutPrefix(imp, module)

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/go-memdb"
 	"github.com/hashicorp/go-msgpack/v2/codec"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // DefaultApplication is the name of the application that owns all hosts and engines that no other application claims. It has no
@@ -217,7 +219,7 @@ func CutPrefix(path, prefix string) (string, bool) {
 	for _, want := range strings.Split(prefix, "/")[1:] {
 		tail, ok := strings.CutPrefix(rest, "/")
 		segment := tail[:strings.IndexAny(tail+"/", "/?")]
-		if !ok || segment != "*" && !strings.EqualFold(segment, want) {
+		if !ok || segment != "*" && !unicode15.EqualFold(segment, want) {
 			return path, false
 		}
 		rest = tail[len(segment):]
@@ -248,7 +250,7 @@ func (v View) DocumentPatterns(a *Application) []string {
 // its prefix unless it already begins with it. The cluster's probe is meant for all engines, and stays as it is.
 func (v View) HealthProbe(a *Application) string {
 	probe, prefixes := EngineHealthProbe.In(v.For(a)), v.Prefixes(a)
-	words := strings.Fields(probe)
+	words := unicode15.Fields(probe)
 	at := slices.IndexFunc(words, func(word string) bool { return word[0] == '/' })
 	if at < 0 || !a.HasSetting(string(EngineHealthProbe)) {
 		return probe
@@ -402,7 +404,7 @@ func (a *Application) normalize(level uint32) *Error {
 	hosts := make([]string, len(a.Hosts))
 	for i, host := range a.Hosts {
 		name, path, below := strings.Cut(host, "/")
-		if hosts[i] = strings.ToLower(name); below {
+		if hosts[i] = unicode15.ToLower(name); below {
 			hosts[i] += "/" + path
 		}
 	}
@@ -467,11 +469,11 @@ func checkHeaders(fields []Pair) *Error {
 		case f.Key == "" || len(f.Key) > MaxNameBytes ||
 			strings.Trim(f.Key, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") != "":
 			return refuse(CodeInvalid, "%q is no name of a header: use letters, digits and '-'", clip(f.Key, 64))
-		case len(f.Value) > maxHeaderBytes || !utf8.ValidString(f.Value) || f.Value != strings.TrimSpace(f.Value) ||
+		case len(f.Value) > maxHeaderBytes || !utf8.ValidString(f.Value) || f.Value != unicode15.TrimSpace(f.Value) ||
 			strings.ContainsFunc(f.Value, func(r rune) bool { return r < ' ' || r == 0x7f }):
 			return refuse(CodeInvalid, "header %s: the value is one line of at most %d bytes, without spaces around it",
 				f.Key, maxHeaderBytes)
-		case slices.ContainsFunc(fields[:i], func(other Pair) bool { return strings.EqualFold(other.Key, f.Key) }):
+		case slices.ContainsFunc(fields[:i], func(other Pair) bool { return unicode15.EqualFold(other.Key, f.Key) }):
 			return refuse(CodeInvalid, "header %s is named twice", f.Key)
 		}
 	}
@@ -509,7 +511,7 @@ func (c *RemoveApplication) apply(t *tx) *Error {
 func (a *Application) auditFields() []auditField {
 	pairs := func(all []Pair) string { return joined(all, func(p Pair) string { return p.Key + "=" + p.Value }) }
 	return []auditField{
-		{"hosts", strings.Join(a.Hosts, ",")}, {"engines", strings.Join(a.Engines, ",")}, {"maintenance", strings.Join(strings.Fields(a.Maintenance), " ")}, {"seats", fmt.Sprint(a.Seats)},
+		{"hosts", strings.Join(a.Hosts, ",")}, {"engines", strings.Join(a.Engines, ",")}, {"maintenance", strings.Join(unicode15.Fields(a.Maintenance), " ")}, {"seats", fmt.Sprint(a.Seats)},
 		{"request_headers", pairs(a.Request)}, {"answer_headers", pairs(a.Answer)}, {"settings", joined(a.Settings, func(p Pair) string { return p.Key + "=" + settingAuditText(p.Key, p.Value) })},
 		{"engine_urls", strings.Join(a.EngineURLs, ",")}, {"engine_nodes", strings.Join(a.EngineNodes, ",")},
 		{"engine_tags", strings.Join(a.EngineTags, ",")},

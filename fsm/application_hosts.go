@@ -3,6 +3,8 @@ package fsm
 import (
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // DocumentHosts returns the entries of the application's own door.document_hosts. Each Key is a host name in lowercase, and each Value
@@ -14,7 +16,7 @@ func (a *Application) DocumentHosts() (out []Pair) {
 	if list, _ := ownSetting(a.Settings, string(DoorDocumentHosts)); list != "" {
 		for entry := range strings.SplitSeq(list, ",") {
 			host, document, _ := strings.Cut(entry, "=")
-			out = append(out, Pair{strings.ToLower(host), document})
+			out = append(out, Pair{unicode15.ToLower(host), document})
 		}
 	}
 	return out

@@ -1,6 +1,10 @@
 package fsm
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
+)
 
 // ApplicationKind is what an application serves, as far as usher treats that differently.
 // ReportNode depends on ServesApps, so a change of how that is recognized needs a feature level.
@@ -28,7 +32,7 @@ func (v View) ApplicationKind() ApplicationKind {
 }
 
 func applicationKind(probe, scope, strategy string) ApplicationKind {
-	for word := range strings.FieldsSeq(probe) {
+	for _, word := range unicode15.Fields(probe) {
 		switch path, _, _ := strings.Cut(word, "?"); {
 		case strings.HasSuffix(path, AppsProbe):
 			return ServesApps

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"strings"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // A command is encoded as
@@ -226,7 +226,7 @@ func unpack(b []byte, v any) error { return unpackWith(codec.NewDecoderBytes(b, 
 func unpackWith(d *codec.Decoder, b []byte, v any) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("%w: %s", ErrMalformed, strings.TrimSpace(fmt.Sprint(p)))
+			err = fmt.Errorf("%w: %s", ErrMalformed, unicode15.TrimSpace(fmt.Sprint(p)))
 		}
 	}()
 	if len(b) == 0 {

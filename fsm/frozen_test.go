@@ -23,6 +23,7 @@ import (
 func frozenSums() map[string]string {
 	return map[string]string{
 		"commands.golden":               "b500ec42a302fe9a56e1a93840f791b63cebb12dd9b58034812b1bf51c1fe747",
+		"compiler/log.golden":           "00cd00da284c7fa2ae46cd1408a047d33e1ebfb5dd902b448da84150bc1169b1",
 		"level-5/decisions.golden":      "58de955ff2fc2ac2338f2d4c02464a34f9ed2f2d0df8507bad14ae55dc9d28c3",
 		"level-5/end.snapshot.gz":       "0e9483edefd31320f2d25e41472fc677609ed08cb60694d63f3eab0854a95644",
 		"level-5/full.snapshot.gz":      "167944c7e03ceb6a98b9e596a4040f88ba564bfd6131b9b53859e79fa129ff56",

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/go-memdb"
 	"github.com/hashicorp/go-msgpack/v2/codec"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // Limits on grants.
@@ -173,7 +175,7 @@ func (g *Grant) check() *Error {
 	}
 	for _, to := range g.To {
 		kind, name, _ := strings.Cut(to, ":")
-		if to != ToSignedIn && to != ToAnyone && (kind != "user" && kind != "group" || strings.TrimSpace(name) == "" || !line(to)) {
+		if to != ToSignedIn && to != ToAnyone && (kind != "user" && kind != "group" || unicode15.TrimSpace(name) == "" || !line(to)) {
 			return refuse(CodeInvalid, "grant %s: %q names nobody: write user:NAME, group:NAME, signed-in or anyone", g.Name, clip(to, 64))
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // The CA that acme.accept_terms is about.
@@ -65,7 +67,7 @@ func (v View) HasCertificate(host string, now Stamp) bool {
 }
 
 // ConsoleHost returns the lowercase host at which the doors serve the console and the admin API, or "".
-func (v View) ConsoleHost() string { return strings.ToLower(APIHost.In(v)) }
+func (v View) ConsoleHost() string { return unicode15.ToLower(APIHost.In(v)) }
 
 // ConsoleOrigin returns the URL, without a path, of ConsoleHost, or "". For tlsPort, see PublicPort.
 func (v View) ConsoleOrigin(tlsPort int) string {
@@ -119,7 +121,7 @@ func (v View) hostsOf(wanted func(*Application) bool) (hosts []string) {
 		}
 	}
 	for i, host := range hosts {
-		hosts[i] = strings.ToLower(host)
+		hosts[i] = unicode15.ToLower(host)
 	}
 	return sortedUnique(hosts)
 }

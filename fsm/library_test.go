@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
@@ -56,15 +55,6 @@ func TestFoldPathIgnoresCaseButNotAccents(t *testing.T) {
 	}
 	if FoldPath("a") == FoldPath("ä") {
 		t.Error("FoldPath(a) equals FoldPath(ä), want them different")
-	}
-	for r := rune(0); r < 0x600; r++ { // a range that new Unicode versions no longer change
-		least := r
-		for o := unicode.SimpleFold(r); o != r; o = unicode.SimpleFold(o) {
-			least = min(least, o)
-		}
-		if fold(r) != least {
-			t.Errorf("fold(%U) = %U, want %U", r, fold(r), least)
-		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // Node is a member of the cluster. The row exists whether or not the node is running.
@@ -57,7 +58,7 @@ func (v View) FindNode(s string) *Node {
 	if n := v.Node(peer.ID(s)); n != nil {
 		return n
 	}
-	raw, err := v.txn.First(tableNodes, indexName, strings.ToLower(s))
+	raw, err := v.txn.First(tableNodes, indexName, unicode15.ToLower(s))
 	if err != nil {
 		panic(err)
 	}
@@ -126,7 +127,7 @@ func (c *AdmitNode) apply(t *tx) *Error {
 	}
 	holder := t.nodeByName(row.Name)
 	replaced := holder != nil && holder.ID != row.ID
-	if replaced && !strings.EqualFold(tok.Replace, holder.Name) {
+	if replaced && !unicode15.EqualFold(tok.Replace, holder.Name) {
 		return refuse(CodeExists, "the name %q is taken by node %s: choose another with --name, or make a join token with --replace %s",
 			row.Name, holder.ID, row.Name)
 	}

@@ -1,9 +1,8 @@
 package fsm
 
 import (
-	"strings"
-
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // FormerNode keeps the configuration of a node that a recovery or a restore has removed, for the next node that joins with its name.
@@ -25,7 +24,7 @@ func (t *tx) keepFormer(nodes []Node, cluster string) {
 		return
 	}
 	for _, n := range nodes {
-		t.put(tableFormerNodes, &FormerNode{Meta: t.fresh(), Name: strings.ToLower(n.Name), Node: n, Cluster: cluster, At: t.now})
+		t.put(tableFormerNodes, &FormerNode{Meta: t.fresh(), Name: unicode15.ToLower(n.Name), Node: n, Cluster: cluster, At: t.now})
 	}
 }
 
@@ -42,7 +41,7 @@ func (t *tx) atRest(n *Node) Node {
 
 // inheritFormer gives a new node the configuration of the former node with its name, if there is one.
 func (t *tx) inheritFormer(n *Node) {
-	old := get[*FormerNode](t.txn, tableFormerNodes, strings.ToLower(n.Name))
+	old := get[*FormerNode](t.txn, tableFormerNodes, unicode15.ToLower(n.Name))
 	if old == nil || old.Inherited {
 		return
 	}

@@ -2,8 +2,9 @@ package fsm
 
 import (
 	"fmt"
-	"strings"
 	"unicode/utf8"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // Rule restricts which engines may take new sessions for certain documents, or which nodes may run certain tasks.
@@ -95,7 +96,7 @@ func checkRule(r *Rule) *Error {
 	switch {
 	case r.Resource == "" || len(r.Resource) > maxRuleResource:
 		return refuse(CodeInvalid, "rule %s: name the documents in 1 to %d bytes, such as App_*", r.Name, maxRuleResource)
-	case strings.TrimSpace(r.Condition) == "" || len(r.Condition) > maxRuleCondition:
+	case unicode15.TrimSpace(r.Condition) == "" || len(r.Condition) > maxRuleCondition:
 		return refuse(CodeInvalid, "rule %s: give a condition of 1 to %d bytes", r.Name, maxRuleCondition)
 	case !utf8.ValidString(r.Resource) || !utf8.ValidString(r.Condition):
 		return refuse(CodeInvalid, "rule %s: the resource or the condition is not UTF-8", r.Name)

@@ -4,9 +4,10 @@ import (
 	"encoding/binary"
 	"fmt"
 	"iter"
-	"strings"
 
 	"github.com/hashicorp/go-memdb"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // Rows are encoded as arrays in field order: fields are only ever appended.
@@ -237,7 +238,7 @@ func schema() *memdb.DBSchema {
 	}
 	s.Tables[tableNodes].Indexes[indexName] = &memdb.IndexSchema{
 		Name: indexName, Unique: true,
-		Indexer: keyIndex{func(r any) ([]byte, bool) { return []byte(strings.ToLower(r.(*Node).Name)), true }},
+		Indexer: keyIndex{func(r any) ([]byte, bool) { return []byte(unicode15.ToLower(r.(*Node).Name)), true }},
 	}
 	s.Tables[tableOccurrences].Indexes[indexOpen] = &memdb.IndexSchema{
 		Name: indexOpen, Unique: true, AllowMissing: true,

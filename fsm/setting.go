@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // Type is the type of a setting's value.
@@ -101,10 +102,10 @@ var errRange = fmt.Errorf("out of range")
 func (s Spec) canonical(v string) (string, error) {
 	switch s.Type {
 	case TypeBool:
-		b, err := strconv.ParseBool(strings.ToLower(v))
+		b, err := strconv.ParseBool(unicode15.ToLower(v))
 		return strconv.FormatBool(b), err
 	case TypeEnum:
-		if v = strings.ToLower(v); !slices.Contains(s.Values, v) {
+		if v = unicode15.ToLower(v); !slices.Contains(s.Values, v) {
 			return "", errRange
 		}
 		return v, nil
@@ -177,7 +178,7 @@ func canonicalPicture(v string, limit int64) (string, error) {
 func splitList(v string) []string {
 	var out []string
 	for part := range strings.SplitSeq(v, ",") {
-		if part = strings.TrimSpace(part); part != "" {
+		if part = unicode15.TrimSpace(part); part != "" {
 			out = append(out, part)
 		}
 	}
@@ -189,7 +190,9 @@ func parseSize(v string, units bool) (int64, error) {
 	if units {
 		for suffix, s := range map[string]int{"KiB": 10, "MiB": 20, "GiB": 30, "TiB": 40} {
 			if rest, ok := strings.CutSuffix(v, suffix); ok {
-				v, shift = strings.TrimSpace(rest), s
+				v = unicode15.TrimSpace(rest)
+				shift = s
+				break // Otherwise the order of the map would decide whether a second unit is cut too.
 			}
 		}
 	}
@@ -263,7 +266,7 @@ func (l settingList) find(key string) (Spec, bool) {
 
 // canonicalAt is like canonical, but also accepts days from levelDays on.
 func (s Spec) canonicalAt(level uint32, v string) (string, error) {
-	v = strings.TrimSpace(v)
+	v = unicode15.TrimSpace(v)
 	if d, err := peer.ParseDuration(v); err == nil && s.Type == TypeDuration && level >= levelDays {
 		v = d.String()
 	}
@@ -312,7 +315,7 @@ func levelOf(key, value string) uint32 {
 }
 
 func (l settingList) unknown(key string) *Error {
-	msg := fmt.Sprintf("there is no setting %q", clip(key, 64))
+	msg := "there is no setting " + unicode15.Quote(clip(key, 64))
 	if near := l.nearest(key); near != "" {
 		msg += fmt.Sprintf(": did you mean %s?", near)
 	}

@@ -125,3 +125,11 @@ func TestImageSettingsAreValidatedAndNotAudited(t *testing.T) {
 		t.Errorf("the audit has %.300q, want %q first", changes, want)
 	}
 }
+
+func TestSizeWithTwoUnitsIsRejectedByEveryReplica(t *testing.T) {
+	for range 100 { // The order of a map changes from call to call.
+		if n, err := parseSize("1KiBMiB", true); err == nil {
+			t.Fatalf("parseSize(1KiBMiB) = %d, want an error", n)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // Trigger starts a task, in addition to the task's Cron or Every and independently of its other triggers. See ParseTrigger for its
@@ -77,7 +78,7 @@ const triggerForms = "write cron EXPRESSION, every DURATION, once TIME, continuo
 func ParseTrigger(text string) (Trigger, error) {
 	g, err := parseTrigger(words(text))
 	if err != nil {
-		return Trigger{}, fmt.Errorf("trigger %q: %s", clip(text, 128), Reword(err.Error()))
+		return Trigger{}, fmt.Errorf("trigger %s: %s", unicode15.Quote(clip(text, 128)), Reword(err.Error()))
 	}
 	return g, nil
 }
@@ -142,7 +143,7 @@ func (g *Trigger) conditions(words []string) ([]string, error) {
 func parseTime(word string) (Stamp, error) {
 	t, err := time.Parse(time.RFC3339, word)
 	if y := t.UTC().Year(); err != nil || y < 1970 || y > 2200 {
-		return 0, fmt.Errorf("%q is no time such as 2030-01-31T06:00:00Z", clip(word, 64))
+		return 0, fmt.Errorf("%s is no time such as 2030-01-31T06:00:00Z", unicode15.Quote(clip(word, 64)))
 	}
 	return StampOf(t), nil
 }
@@ -150,7 +151,7 @@ func parseTime(word string) (Stamp, error) {
 func parseSpan(word string) (time.Duration, error) {
 	d, err := peer.ParseDuration(word)
 	if err != nil || d <= 0 {
-		return 0, fmt.Errorf("%q is no duration such as 90s or 1h30m", clip(word, 64))
+		return 0, fmt.Errorf("%s is no duration such as 90s or 1h30m", unicode15.Quote(clip(word, 64)))
 	}
 	return d, nil
 }
@@ -165,7 +166,7 @@ func parseEnd(words []string) (OccurrenceState, error) {
 	case "any":
 		return "", nil
 	}
-	return "", fmt.Errorf("%q: a run has succeeded, failed, or any", clip(words[0], 64))
+	return "", fmt.Errorf("%s: a run has succeeded, failed, or any", unicode15.Quote(clip(words[0], 64)))
 }
 
 // String returns the text form that ParseTrigger accepts.
@@ -261,14 +262,14 @@ const (
 
 // ParseWindow parses a window such as "0 22 * * sat for 6h".
 func ParseWindow(text string) (Window, error) {
-	words := strings.Fields(text)
+	words := unicode15.Fields(text)
 	n := len(words)
 	if n < 3 || words[n-2] != "for" {
-		return Window{}, fmt.Errorf("window %q: write EXPRESSION for DURATION, such as 0 22 * * sat for 6h", clip(text, 128))
+		return Window{}, fmt.Errorf("window %s: write EXPRESSION for DURATION, such as 0 22 * * sat for 6h", unicode15.Quote(clip(text, 128)))
 	}
 	d, err := parseSpan(words[n-1])
 	if err != nil {
-		return Window{}, fmt.Errorf("window %q: %w", clip(text, 128), err)
+		return Window{}, fmt.Errorf("window %s: %w", unicode15.Quote(clip(text, 128)), err)
 	}
 	return Window{Cron: strings.Join(words[:n-2], " "), For: d}, nil
 }
@@ -278,7 +279,8 @@ func (w Window) String() string { return w.Cron + " for " + shortDuration(w.For)
 
 func (w Window) check() error {
 	if w.Cron == "" || len(w.Cron) > 2*MaxNameBytes || w.For < time.Minute || w.For > maxWindow {
-		return fmt.Errorf("window %q: it needs a cron expression, and lasts 1m to %s", clip(w.String(), 128), shortDuration(maxWindow))
+		return fmt.Errorf("window %s: it needs a cron expression, and lasts 1m to %s",
+			unicode15.Quote(clip(w.String(), 128)), shortDuration(maxWindow))
 	}
 	return nil
 }
@@ -297,7 +299,7 @@ func checkTaskName(s string) *Error {
 		return refuse(CodeInvalid, "task name %q: it is not UTF-8", clip(s, 64))
 	case strings.ContainsFunc(s, isInvisible) || strings.Contains(s, `"`):
 		return refuse(CodeInvalid, "task name %q: leave out quotation marks, line breaks and characters that cannot be seen", clip(s, 64))
-	case strings.TrimFunc(s, isSpace) != s || s[0] == '-' || s[0] == '.':
+	case unicode15.TrimSpace(s) != s || s[0] == '-' || s[0] == '.':
 		return refuse(CodeInvalid, "task name %q: begin with a letter or digit, and leave out spaces around it", clip(s, 64))
 	}
 	return nil
@@ -310,23 +312,17 @@ func isInvisible(r rune) bool {
 		r == 0x200f || 0x2028 <= r && r <= 0x202e || 0x2060 <= r && r <= 0x206f || r == 0xfeff
 }
 
-// isSpace reports whether a character is white space. This list must not follow a newer Unicode either.
-func isSpace(r rune) bool {
-	return '\t' <= r && r <= '\r' || r == ' ' || r == 0x85 || r == 0xa0 || r == 0x1680 || 0x2000 <= r && r <= 0x200a ||
-		r == 0x2028 || r == 0x2029 || r == 0x202f || r == 0x205f || r == 0x3000
-}
-
 // words splits text at white space, except inside quotation marks.
 func words(text string) []string {
 	var out []string
 	for {
-		text = strings.TrimLeftFunc(text, isSpace)
+		text = strings.TrimLeftFunc(text, unicode15.IsSpace)
 		if text == "" {
 			return out
 		}
 		word, rest := quoted(text)
 		if word == "" {
-			end := strings.IndexFunc(text, isSpace)
+			end := strings.IndexFunc(text, unicode15.IsSpace)
 			if end < 0 {
 				end = len(text)
 			}
@@ -346,7 +342,7 @@ func quoted(text string) (word, rest string) {
 		if text[i] != '"' {
 			continue
 		}
-		if next, _ := utf8.DecodeRuneInString(text[i+1:]); i+1 == len(text) || isSpace(next) {
+		if next, _ := utf8.DecodeRuneInString(text[i+1:]); i+1 == len(text) || unicode15.IsSpace(next) {
 			return text[1:i], text[i+1:]
 		}
 	}
@@ -357,7 +353,7 @@ func quoted(text string) (word, rest string) {
 func quoteWords(names []string) []string {
 	out := make([]string, len(names))
 	for i, s := range names {
-		if out[i] = s; strings.ContainsFunc(s, isSpace) {
+		if out[i] = s; strings.ContainsFunc(s, unicode15.IsSpace) {
 			out[i] = `"` + s + `"`
 		}
 	}

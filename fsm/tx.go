@@ -1,9 +1,9 @@
 package fsm
 
 import (
-	"strings"
-
 	"github.com/hashicorp/go-memdb"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // tx is the context in which one command reads and changes the state.
@@ -105,7 +105,7 @@ func (t *tx) withoutChanges(change func()) {
 func (t *tx) cluster() *Cluster { return get[*Cluster](t.txn, tableCluster, "cluster") }
 
 func (t *tx) nodeByName(name string) *Node {
-	raw, err := t.txn.First(tableNodes, indexName, strings.ToLower(name))
+	raw, err := t.txn.First(tableNodes, indexName, unicode15.ToLower(name))
 	if err != nil {
 		panic(err)
 	}

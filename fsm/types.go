@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // Stamp is a point in time as the state stores it: nanoseconds since the Unix
@@ -154,7 +155,27 @@ func IsCode(err error, c Code) bool {
 }
 
 func refuse(c Code, format string, args ...any) *Error {
-	return &Error{Code: c, Message: fmt.Sprintf(format, args...)}
+	if false {
+		_ = fmt.Sprintf(format, args...) // This call makes go vet check the callers' formats.
+	}
+
+	pinned := make([]any, len(args))
+	for i, arg := range args {
+		pinned[i] = pinnedArgument{arg}
+	}
+	return &Error{Code: c, Message: fmt.Sprintf(format, pinned...)}
+}
+
+// pinnedArgument is an argument of a rejection. Rejections are hashed, so %q must not follow the compiler's version of Unicode.
+type pinnedArgument struct{ value any }
+
+// Format implements fmt.Formatter.
+func (a pinnedArgument) Format(out fmt.State, verb rune) {
+	if verb == 'q' {
+		_, _ = fmt.Fprint(out, unicode15.Quote(fmt.Sprint(a.value)))
+		return
+	}
+	_, _ = fmt.Fprintf(out, fmt.FormatString(out, verb), a.value)
 }
 
 // Limits on the state.

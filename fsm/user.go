@@ -8,6 +8,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // The values of the setting user.source, which says how doors identify users.
@@ -113,7 +115,7 @@ func (c *PutUser) apply(t *tx) *Error {
 
 func (u *User) check() *Error {
 	line := func(s string, most int) bool {
-		return s != "" && len(s) <= most && utf8.ValidString(s) && strings.TrimSpace(s) == s &&
+		return s != "" && len(s) <= most && utf8.ValidString(s) && unicode15.TrimSpace(s) == s &&
 			!strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f })
 	}
 	switch {
@@ -156,7 +158,7 @@ func (c *RemoveUser) apply(t *tx) *Error {
 	}
 	t.del(tableUsers, old)
 	ignoreCase := UserIgnoreCase.In(viewOf(t.txn)) // A token that was created before this setting was enabled may have a mixed-case name.
-	t.revokeUserTokens(func(k *UserToken) bool { return k.User == c.Name || ignoreCase && strings.ToLower(k.User) == c.Name })
+	t.revokeUserTokens(func(k *UserToken) bool { return k.User == c.Name || ignoreCase && unicode15.ToLower(k.User) == c.Name })
 	t.dropUserRole(c.Name)
 	return nil
 }

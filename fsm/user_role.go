@@ -3,6 +3,8 @@ package fsm
 import (
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // NoRole makes PutUser remove the user's entry from sign_in.roles.
@@ -69,5 +71,5 @@ func (v View) isEntryByName(entry, user string) bool {
 		return false
 	}
 	name, byName := strings.CutPrefix(strings.TrimPrefix(holderOf(entry), provider+"/"), ToUser)
-	return byName && (name == user || UserIgnoreCase.In(v) && strings.ToLower(name) == user)
+	return byName && (name == user || UserIgnoreCase.In(v) && unicode15.ToLower(name) == user)
 }

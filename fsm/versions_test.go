@@ -244,7 +244,7 @@ func (a *alterer) exceedsRelease(c Command) bool {
 	return false
 }
 
-var oddTexts = []string{"", " ", "a", "A b", "Müller", "\x01", "\xff", strings.Repeat("x", 300)}
+var oddTexts = []string{"", " ", "a", "A b", "Müller", "\x01", "\xff", strings.Repeat("x", 300), newEmoji, newCapital}
 
 // alter changes one or two fields of a struct, and remembers its texts.
 func (a *alterer) alter(v reflect.Value) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/user"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // Names holds the functions that normalize names before they are compared.
@@ -105,7 +106,7 @@ func Key(names Names, name string) string {
 // name keeps all its components, because other organizational units may have a group of the same name, but loses the spaces around
 // them.
 func Group(name string) string {
-	name = strings.TrimPrefix(strings.ToLower(norm.NFC.String(strings.TrimSpace(name))), "/")
+	name = strings.TrimPrefix(unicode15.ToLower(norm.NFC.String(strings.TrimSpace(name))), "/")
 	if first, _, _ := strings.Cut(name, ","); !strings.Contains(first, "=") {
 		return name
 	}

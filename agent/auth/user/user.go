@@ -9,6 +9,8 @@ import (
 
 	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/unicode/norm"
+
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // ErrName means that the header or claim does not hold a valid name.
@@ -96,7 +98,7 @@ const MaxName = 256
 // ignoreCase is set. Every name from an external source must go through it.
 func Canonical(name string, ignoreCase bool) string {
 	if ignoreCase {
-		name = strings.ToLower(name)
+		name = unicode15.ToLower(name) // Nodes that different compilers built must agree on the name.
 	}
 	return norm.NFC.String(strings.TrimSpace(name))
 }

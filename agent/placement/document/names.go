@@ -3,10 +3,10 @@ package document
 
 import (
 	"slices"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // Names specifies how document names are normalized. The zero value treats every spelling as a different document.
@@ -40,7 +40,7 @@ func (n Names) Fold(b []byte, begin int) []byte {
 	for i := begin; i < len(b); {
 		if b[i] >= utf8.RuneSelf {
 			r, size := utf8.DecodeRune(b[i:])
-			if lower := unicode.ToLower(r); r != utf8.RuneError && utf8.RuneLen(lower) == size {
+			if lower := unicode15.LowerRune(r); r != utf8.RuneError && utf8.RuneLen(lower) == size {
 				utf8.EncodeRune(b[i:], lower)
 			}
 			out += copy(b[out:], b[i:i+size])

@@ -178,12 +178,9 @@ func (c *Client) callOnce(ctx context.Context, method, path string, in any, out 
 func (c *Client) send(ctx context.Context, method, path string, in any, q query) (*http.Response, error) {
 	var body io.Reader
 	if in != nil {
-		b, err := json.Marshal(in)
+		b, err := encodeRequest(in)
 		if err != nil {
-			return nil, fmt.Errorf("encode request: %w", err)
-		}
-		if replacedText(b) {
-			return nil, ErrNotUTF8
+			return nil, err
 		}
 		body = bytes.NewReader(b)
 	}
@@ -209,24 +206,6 @@ func (c *Client) send(ctx context.Context, method, path string, in any, q query)
 		return nil, c.unreachable(ctx, err)
 	}
 	return resp, nil
-}
-
-// ErrNotUTF8 means that a text in a request is not UTF-8, so it was not sent.
-var ErrNotUTF8 = errors.New("the input is not valid UTF-8: correct it, or set the terminal to UTF-8")
-
-// replacedText reports whether json.Marshal replaced invalid UTF-8 in its output b. Marshal writes the escape \ufffd for invalid
-// bytes, but leaves a real U+FFFD unescaped.
-func replacedText(b []byte) bool {
-	for {
-		i := bytes.IndexByte(b, '\\')
-		switch {
-		case i < 0:
-			return false
-		case bytes.HasPrefix(b[i:], []byte(`\ufffd`)):
-			return true
-		}
-		b = b[i+2:] // Skip the backslash and the character after it.
-	}
 }
 
 // unreachable wraps a transport error in ErrUnreachable, unless the caller canceled ctx.

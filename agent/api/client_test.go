@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net"
 	"testing"
@@ -35,14 +34,29 @@ func TestClientAcceptsOnlySocketAndHTTPAddresses(t *testing.T) {
 }
 
 func TestClientRejectsInvalidUTF8InsteadOfReplacingIt(t *testing.T) {
+	type embedded struct{ Name string }
 	for text, want := range map[string]bool{
-		"Jörg": false, "J\xf6rg": true, "\uFFFD": false, `\ufffd`: false, `\`: false, "\"\n\xff": true, `\\` + "\xff": true,
+		"Jörg": false, "J\xf6rg": true, "\uFFFD": false, `\ufffd`: false, `\`: false, "\"\n\xff": true, "\uFFFD\xff": true,
 	} {
-		b, err := json.Marshal(SeatSpec{User: text})
-		if got := replacedText(b); got != want || err != nil {
-			t.Errorf("replacedText of %q, encoded as %s, = %v, %v; want %v", text, b, got, err, want)
+		for _, in := range []any{
+			SeatSpec{User: text}, &text, []any{nil, text}, map[string]int{text: 1}, map[string][]string{"a": {text}},
+			struct{ embedded }{embedded{text}},
+		} {
+			if _, err := encodeRequest(in); errors.Is(err, ErrNotUTF8) != want {
+				t.Errorf("encodeRequest of %+q in a %T = %v, want ErrNotUTF8: %t", text, in, err, want)
+			}
 		}
 	}
+
+	notText := struct {
+		Data   []byte
+		Local  string `json:"-"`
+		Absent *string
+	}{Data: []byte("\xff"), Local: "\xff"}
+	if _, err := encodeRequest(notText); err != nil {
+		t.Errorf("encodeRequest with binary data and a field that is not sent = %v, want no error", err)
+	}
+
 	c, err := NewClient(ClientConfig{Address: "http://usher.example", Dial: func(context.Context, string, string) (net.Conn, error) {
 		return nil, errors.New("the request was sent")
 	}})
@@ -50,5 +64,8 @@ func TestClientRejectsInvalidUTF8InsteadOfReplacingIt(t *testing.T) {
 	defer c.Close()
 	if _, err := c.AssignSeat(t.Context(), SeatSpec{User: "J\xf6rg"}); !errors.Is(err, ErrNotUTF8) {
 		t.Errorf("AssignSeat with invalid UTF-8 = %v, want ErrNotUTF8", err)
+	}
+	if _, err := c.ChangeFiles(t.Context(), "documents", []FileChange{{Path: "J\xf6rg"}}, nil); !errors.Is(err, ErrNotUTF8) {
+		t.Errorf("ChangeFiles with invalid UTF-8 = %v, want ErrNotUTF8", err)
 	}
 }

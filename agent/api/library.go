@@ -419,12 +419,9 @@ func (c *Client) ChangeFiles(ctx context.Context, library string, changes []File
 
 // publish posts a request whose response is a stream of PublishLine.
 func (c *Client) publish(ctx context.Context, path string, in any, tell func(FileProgress)) (Published, error) {
-	b, err := json.Marshal(in)
+	b, err := encodeRequest(in)
 	if err != nil {
-		return Published{}, fmt.Errorf("encode request: %w", err)
-	}
-	if replacedText(b) {
-		return Published{}, ErrNotUTF8
+		return Published{}, err
 	}
 
 	if ctx.Value(discardKey{}) != nil {

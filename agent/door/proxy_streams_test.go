@@ -440,10 +440,13 @@ func (s *testCluster) keepOpen(b *browser, at, owner *node, delay time.Duration)
 		r.URL.Path = "/events"
 		endless(w, r)
 	})
-	r := b.request(at, "/doc/Sales/events")
+
+	// The request is canceled to end the stream. Closing its body during a read would wait for a mutex, which stops fake time.
+	ctx, cancel := context.WithCancel(s.t.Context())
+	r := b.request(at, "/doc/Sales/events").WithContext(ctx)
 	r.Host = "app.example.test"
 	var ended atomic.Bool
-	begun := make(chan io.Closer, 1)
+	begun := make(chan bool, 1)
 	go func() {
 		defer close(begun)
 		resp, err := b.client.Do(r)
@@ -452,20 +455,21 @@ func (s *testCluster) keepOpen(b *browser, at, owner *node, delay time.Duration)
 			return
 		}
 		defer resp.Body.Close()
-		begun <- resp.Body
+		begun <- true
 		_, _ = io.Copy(io.Discard, resp.Body)
 		ended.Store(true)
 	}()
+
 	w, _, err := b.dial(at, "/doc/Sales/ws")
-	stream := <-begun
-	if err != nil || stream == nil {
+	if hasBegun := <-begun; err != nil || !hasBegun {
 		s.t.Fatalf("open the WebSocket and the event stream: %v", err)
 	}
 	return func() [2]bool {
 			synctest.Wait()
 			return [2]bool{len(w.code) > 0, ended.Load()}
 		}, func() {
-			_, _ = w.CloseNow(), stream.Close()
+			_ = w.CloseNow()
+			cancel()
 		}
 }
 

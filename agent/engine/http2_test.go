@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
 // serveHTTP2 is like serve, for an engine that supports only HTTP/2.
@@ -222,10 +223,10 @@ func (f frameEngine) head(stream uint32, end bool, fields ...string) {
 	_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: block.Bytes(), EndHeaders: true, EndStream: end})
 }
 
-// dialFrames connects to an engine that calls onData with each DATA frame.
-func dialFrames(t *testing.T, onData func(frameEngine, *http2.DataFrame)) (conn net.Conn, stop func()) {
+// serveFrames starts an engine that calls onData with each DATA frame.
+func serveFrames(t *testing.T, onData func(frameEngine, *http2.DataFrame)) (engine *Engine, stop func()) {
 	f := newFakeEngine(t)
-	stopEngine := f.raw(func(c net.Conn) {
+	stop = f.raw(func(c net.Conn) {
 		defer c.Close()
 		_, _ = io.ReadFull(c, make([]byte, len(http2.ClientPreface)))
 		e := frameEngine{http2.NewFramer(c, c)}
@@ -240,7 +241,13 @@ func dialFrames(t *testing.T, onData func(frameEngine, *http2.DataFrame)) (conn 
 			}
 		}
 	})
-	conn, err := f.engine(func(c *Config) { c.URL.Scheme = schemeH2C }).Dial(t.Context())
+	return f.engine(func(c *Config) { c.URL.Scheme = schemeH2C }), stop
+}
+
+// dialFrames connects to an engine that calls onData with each DATA frame.
+func dialFrames(t *testing.T, onData func(frameEngine, *http2.DataFrame)) (conn net.Conn, stop func()) {
+	engine, stopEngine := serveFrames(t, onData)
+	conn, err := engine.Dial(t.Context())
 	testkit.OK(t, err)
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	return conn, func() { _ = conn.Close(); stopEngine() }
@@ -315,23 +322,30 @@ func TestGoAwayDuringCallDoesNotFailNextCall(t *testing.T) {
 	})
 }
 
-// An engine may leave an idle connection open after its GOAWAY. The next request is then never written to it.
+// An engine may leave an idle connection open after its GOAWAY. The next request is then never written to it. If net/http keeps that
+// connection, as Go 1.26 does, the link replaces it. If net/http closes it, the link ends, and the door's pool dials again.
 func TestIdleConnectionIsReplacedAfterGoAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		conn, stop := dialFrames(t, func(e frameEngine, f *http2.DataFrame) {
+		var seen atomic.Int32
+		engine, stop := serveFrames(t, func(e frameEngine, f *http2.DataFrame) {
 			if len(f.Data()) > 0 {
+				seen.Add(1)
 				e.head(f.StreamID, true, ":status", "204")
 				time.Sleep(time.Second)
 				_ = e.WriteGoAway(f.StreamID, http2.ErrCodeNo, nil)
 			}
 		})
 		defer stop()
-		in := bufio.NewReader(conn)
-		for i := range 2 {
-			_, _ = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx")
-			if _, err := http.ReadResponse(in, nil); err != nil {
-				t.Fatalf("reading the response to call %d: %v, want no error", i, err)
+		pool := upstream.NewPool(upstream.Config{Dial: engine.Dial, Now: time.Now, KeepsIdle: true})
+		defer pool.Close()
+
+		for call := int32(1); call <= 3; call++ {
+			post := &upstream.Request{Method: http.MethodPost, Target: "/", Host: "a", Body: strings.NewReader("x"), ContentLength: 1}
+			resp, err := pool.RoundTrip(t.Context(), post)
+			if err != nil || seen.Load() != call {
+				t.Fatalf("call %d = %v, and the engine has seen %d calls; want a response, and each call once", call, err, seen.Load())
 			}
+			_ = resp.Body.Close()
 			time.Sleep(2 * time.Second)
 		}
 	})

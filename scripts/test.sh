@@ -148,7 +148,7 @@ step_race_rest() {
 }
 
 step_upgrade() {
-  local tests='TestRollingUpgrade/89be602|TestEveryReleaseDecidesLikeThisVersion/89be602|TestDataDirectoriesOfEveryReleaseOpen/c6c2a2d'
+  local tests='TestRollingUpgrade/5178b3c|TestEveryReleaseDecidesLikeThisVersion/5178b3c|TestDataDirectoriesOfEveryReleaseOpen/c6c2a2d'
   USHER_TESTS=e2e with 'linux checkout' gotest -run "$tests" ./cmd/usher ./fsm
 }
 

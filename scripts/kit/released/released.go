@@ -5,9 +5,11 @@ package released
 import (
 	"context"
 	"fmt"
+	"go/version"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -21,6 +23,7 @@ type Release struct {
 // All returns the releases, newest first. Users must be able to upgrade from each of them, one node at a time.
 func All() []Release {
 	return []Release{
+		{Commit: "5178b3c9375cf71dfe91905e302c2ddc24881318", Level: 15},
 		{Commit: "89be6025a125b016ea6cb31081c64f7dd2d6c87a", Level: 15},
 		{Commit: "8c84cfa47a8cbd176099153c4a98949bb0f60a04", Level: 14},
 		{Commit: "2cc78eb7655cb5234a6c048af614fb1b47bb5851", Level: 13},
@@ -76,6 +79,10 @@ func (r Release) Source(ctx context.Context, t testing.TB) string {
 	return dir
 }
 
+// toolchain is the version of Go that builds the releases if the tests run with another release of Go. A release that a newer one
+// builds decides differently, so it is no reference.
+const toolchain = "go1.26.8"
+
 // Build compiles the main package program in the directory source and returns the path of the binary. It passes
 // -trimpath, so that the build cache is reused although source is a different directory in each run.
 func Build(ctx context.Context, t testing.TB, source, program string) string {
@@ -92,6 +99,10 @@ func run(ctx context.Context, dir, name string, args ...string) (string, error) 
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Stderr, cmd.Env = dir, &stderr, append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off")
+	if version.Lang(runtime.Version()) != version.Lang(toolchain) {
+		cmd.Env = append(cmd.Env, "GOTOOLCHAIN="+toolchain)
+	}
+
 	out, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("%s %s: %w: %s", name, args[0], err, stderr.String())

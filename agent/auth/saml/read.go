@@ -135,7 +135,12 @@ const transient = string(wire.TransientNameIDFormat)
 
 // admit builds the User and checks that they are allowed to sign in.
 func (p *Provider) admit(found *wire.Assertion, a *Answer) (*account.User, error) {
+	// SAML makes the NameID optional, so the library accepts an assertion without one. It does require a Subject.
 	id := found.Subject.NameID
+	if id == nil {
+		return nil, account.Fail(account.NotAllowed, "the provider's response has no NameID: configure the provider to send one")
+	}
+
 	subject := strings.TrimSpace(id.Value)
 	a.Subject = strings.TrimSpace(subject + " " + id.Format)
 	for _, s := range found.AttributeStatements {

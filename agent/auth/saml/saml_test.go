@@ -131,6 +131,13 @@ func TestValidResponsesSignTheUserIn(t *testing.T) {
 	}
 }
 
+// signed replaces what matches a pattern in the assertion, before the provider signs it.
+func signed(pattern, replacement string) func(*samltest.Answer) {
+	return func(a *samltest.Answer) {
+		a.ChangeSigned = func(xml string) string { return regexp.MustCompile(pattern).ReplaceAllString(xml, replacement) }
+	}
+}
+
 func TestInvalidResponsesAreRejectedWithAReason(t *testing.T) {
 	other := samltest.New("https://other.example.com")
 	change := func(old, now string) func(*samltest.Answer) {
@@ -183,6 +190,10 @@ func TestInvalidResponsesAreRejectedWithAReason(t *testing.T) {
 		{"a processing instruction", change("<samlp:Status>", "<?a b?><samlp:Status>"), account.Unreachable, "instruction"},
 		{"a name that changes", func(a *samltest.Answer) { a.Format = transient }, account.NotAllowed, "transient NameID"},
 		{"no name", func(a *samltest.Answer) { a.NameID = "" }, account.NotAllowed, "names no user"},
+		{"no NameID", signed(`<saml:NameID.*</saml:NameID>`, ""), account.NotAllowed, "has no NameID"},
+		{"no Subject", signed(`<saml:Subject>.*</saml:Subject>`, ""), account.Unreachable, "no Subject"},
+		{"an issuer that is no entity", signed(`<saml:Issuer>`, `<saml:Issuer Format="`+transient+`">`), account.Unreachable, "Issuer Format"},
+		{"a reserved namespace prefix", change("<samlp:Status>", `<samlp:Status xmlns:xmlns="urn:a">`), account.Unreachable, "reserved namespace"},
 	} {
 		withFederation(t, nil, func(s *federation) {
 			u, err := s.signIn(c.answer)

@@ -50,6 +50,7 @@ type Answer struct {
 	Certificate  *x509.Certificate
 	EncryptFor   *x509.Certificate       // nil for no encryption
 	Change       func(xml string) string // if set, modifies the response after signing
+	ChangeSigned func(xml string) string // if set, modifies the assertion before signing
 	ChangeInside func(xml string) string // if set, modifies the assertion before encryption
 }
 
@@ -240,6 +241,10 @@ func (a *Answer) XML() (string, error) {
 		assertion = strings.Replace(assertion, "<saml:AuthnStatement ",
 			`<saml:AuthnStatement SessionNotOnOrAfter="`+at(a.SessionEnd)+`" `, 1)
 	}
+	if a.ChangeSigned != nil {
+		assertion = a.ChangeSigned(assertion)
+	}
+
 	var err error
 	if !a.SignResponse && !a.Unsigned {
 		if assertion, err = a.sign(assertion); err != nil {

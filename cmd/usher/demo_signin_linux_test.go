@@ -144,7 +144,7 @@ func TestDemoListsAppsInEveryNodesPortal(t *testing.T) {
 	k.nothingLeft(t)
 }
 
-func TestDemoGivesAnAppItsSecrets(t *testing.T) {
+func TestDemoDetectsAnAppsKindAndGivesItItsSecrets(t *testing.T) {
 	testtier.E2E(t, "runs agents as processes, and needs Flask")
 	if err := exec.CommandContext(t.Context(), "python3", "-c", "import flask").Run(); err != nil {
 		t.Skipf("import flask: %v", err)
@@ -154,7 +154,6 @@ func TestDemoGivesAnAppItsSecrets(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "sales")
 	testkit.OK(t, os.Mkdir(dir, 0o700))
 	commandtest.PutFile(t, filepath.Join(dir, "app.py"), code, 0o600)
-	commandtest.PutFile(t, filepath.Join(dir, "usher-app.yaml"), "kind: flask\n", 0o600)
 	k := startDemoProcess(t, "real", "--nodes", "1", "--apps", dir)
 	ready := readReady(t, bufio.NewReader(k.out))
 

@@ -1,8 +1,11 @@
 package demo
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,10 +13,14 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/text/unicode/norm"
+
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -52,10 +59,27 @@ func appFolders(dir, documents string) (folders []string, err error) {
 			folders = append(folders, path)
 		}
 	}
+
+	// The folders of a single app, such as static, are no apps.
+	if hasApp(dir, "*") && !slices.ContainsFunc(folders, func(folder string) bool { return hasApp(folder, "*", "*/*") }) {
+		return []string{dir}, nil
+	}
 	if folders == nil {
 		return nil, command.Usage(advice, "there is no app in %s", dir)
 	}
 	return append(folders, shared...), nil
+}
+
+// hasApp reports whether a deployment would find an app among the files of a folder that match the patterns.
+func hasApp(folder string, patterns ...string) bool {
+	var files []string
+	for _, pattern := range patterns {
+		matches, _ := fs.Glob(os.DirFS(folder), pattern) // the pattern is valid
+		files = append(files, matches...)
+	}
+
+	_, err := apps.Describe(os.DirFS(folder), files, nil)
+	return err == nil
 }
 
 func isShared(folder string) bool { return strings.HasPrefix(filepath.Base(folder), "_") }
@@ -105,11 +129,69 @@ func (d *demo) addApps(ctx context.Context, c *api.Client) error {
 			return command.Failed("correct the folder, or move it out of the directory", "upload %s: %w\n%s", folder, err, out)
 		}
 	}
+	if err := d.recordKinds(ctx, c); err != nil {
+		return fmt.Errorf("detect the kinds of the apps: %w", err)
+	}
+
 	// A folder that has only ignored files is never listed as an app. The time limit keeps such a folder from blocking the other apps.
 	limit := d.p.Now().Add(listTimeout)
 	return d.waitUntil(ctx, "waiting for the engines to find the apps", func(ctx context.Context) bool {
 		return d.p.Now().After(limit) || !slices.ContainsFunc(d.nodes, func(n *demoNode) bool { return !d.listsApps(ctx, n) })
 	})
+}
+
+// recordKinds detects the kind of each uploaded app as a deployment does, and warns of the folders that will not start.
+func (d *demo) recordKinds(ctx context.Context, c *api.Client) error {
+	uploaded, err := api.All(ctx, func(ctx context.Context, opts ...api.Option) (api.List[api.File], error) {
+		return c.Files(ctx, demoApps, opts...)
+	})
+	if err != nil {
+		return err
+	}
+
+	for _, folder := range slices.DeleteFunc(slices.Clone(d.apps), isShared) {
+		name := norm.NFC.String(filepath.Base(folder))
+		record, err := recordOf(os.DirFS(folder), name, uploaded.Items)
+		if err != nil {
+			// The other apps are still worth trying, and a kind in the nodes' file may know this one.
+			d.progress.Done()
+			fmt.Fprintln(d.p.Stderr, output.Printable(fmt.Sprintf("warning: %s may not start: %v", folder, err)))
+			continue
+		}
+		if record == nil {
+			continue // The engines need no help.
+		}
+
+		content, err := c.Upload(ctx, demoApps, bytes.NewReader(record), int64(len(record)))
+		if err != nil {
+			return err
+		}
+		change := api.FileChange{Path: name + "/" + apps.RecordFile, Content: content.Content, Size: content.Size}
+		if _, err := c.ChangeFiles(ctx, demoApps, []api.FileChange{change}, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// recordOf returns the content of apps.RecordFile for an app, or nil if it needs none. Only uploaded files can be its main file.
+func recordOf(folder fs.FS, name string, uploaded []api.File) ([]byte, error) {
+	var files []string
+	for _, f := range uploaded {
+		if file, inApp := strings.CutPrefix(f.Path, name+"/"); inApp {
+			files = append(files, file)
+		}
+	}
+
+	record, err := apps.Describe(folder, files, nil)
+	if err != nil {
+		return nil, err
+	}
+	// A deployment asks first, because this guess makes every file public.
+	if record.Unconfirmed {
+		return nil, errors.New(`it has an index.html, but no program; to serve all of its files, add the line "kind: static" to usher-app.yaml`)
+	}
+	return record.Encode(), nil
 }
 
 func (d *demo) listsApps(ctx context.Context, n *demoNode) bool {

@@ -41,6 +41,7 @@ mutants       all  seeded bugs, each of which a test must catch
 race-rest     all  the default and cluster tiers of the other packages under the race detector
 vms           -    the Vagrantfile on emulated machines, with a power cut of all three; see scripts/e2e/vms/run.sh --help
 vulnerable    -    known vulnerabilities in the linked modules and in Go; needs the database, which GOVULNDB may name
+current       -    lists the direct modules and pinned tools that have newer versions; needs the network
 install       -    installs the Debian packages that the other steps use; needs root
 '
 
@@ -50,7 +51,7 @@ test.sh: run the checks and tests that go test ./... leaves out
 
 Usage:
   test.sh [--strict] ci         the steps that CI runs after go test ./...
-  test.sh [--strict] all        every step except vms, vulnerable and install
+  test.sh [--strict] all        every step except vms, vulnerable, current and install
   test.sh [--strict] STEP...    the named steps
 
 A step that lacks root or a tool is reported as skipped. With --strict, that is a failure.
@@ -285,6 +286,8 @@ step_vulnerable() {
   done
   return "$code"
 }
+
+step_current() { with checkout ./scripts/current.sh; }
 
 # Debian's archive keeps only the current version of a package, so the Debian release determines these versions.
 step_install() {

@@ -4,6 +4,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 4 * * 1" # Compilers and systems change even in a week without commits.
 
 permissions:
   contents: read
@@ -12,6 +14,10 @@ jobs:
   ci:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        go: [1.26.x, 1.27.x]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -19,5 +25,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: ${{ matrix.go }}
+          check-latest: true
       - run: .ci/run
+      - run: ./scripts/test.sh current
+        if: ${{ !cancelled() && github.event_name == 'schedule' }}

@@ -234,6 +234,9 @@ func TestScriptRunsAsTheApp(t *testing.T) {
 		w.has(fmt.Sprint(w.cmd.Args, w.cmd.Env), "[Rscript r.R]", "PASSWORD=sesame", "TZ=Europe/Berlin", "!USHER_APP_DATA")
 		w.has(fmt.Sprint(w.rules.Write), w.cmd.Dir, "!"+homesDir, "!app-data")
 		w.has(w.api("GET", "log?document=a", ""), "!the password")
+
+		// The next script has the same process ID, and may be measured before it ends.
+		w.usage.Delete(scriptPID)
 		w.has(w.refresh(func(context.Context, string, io.Writer) error { return errors.New("no file sesame") }), "no file", "!sesame")
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/types"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -126,7 +127,7 @@ func TestSourceUsesNoUnpinnedTableOrParser(t *testing.T) {
 		"time.Parse", "url.Parse",
 	}
 
-	for _, selector := range sourceNodes[*ast.SelectorExpr](t, "*.go") {
+	for _, selector := range append(sourceNodes[*ast.SelectorExpr](t, "*.go"), sourceNodes[*ast.SelectorExpr](t, "peer/*.go")...) {
 		name := types.ExprString(selector)
 		isUnpinned := slices.ContainsFunc(unpinned, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 		splitsAtSpaces := name == "strings.Fields" || name == "strings.FieldsSeq"
@@ -135,13 +136,28 @@ func TestSourceUsesNoUnpinnedTableOrParser(t *testing.T) {
 		}
 	}
 
+	// refuse pins only the plain verb.
+	anyQuote, flaggedQuote := regexp.MustCompile(`%[-+# 0-9.]*q`), regexp.MustCompile(`%[-+# 0-9.]+q`)
 	for _, call := range sourceNodes[*ast.CallExpr](t, "*.go") {
-		name := types.ExprString(call.Fun)
+		name, forbidden := types.ExprString(call.Fun), anyQuote
+		if name == "refuse" {
+			forbidden = flaggedQuote
+		}
 		for _, arg := range call.Args {
-			format, isLiteral := arg.(*ast.BasicLit)
-			if isLiteral && name != "refuse" && strings.Contains(format.Value, "%q") {
-				t.Errorf("%s gets the format %s; want %%q only in refuse, and unicode15.Quote elsewhere", name, format.Value)
+			if format := literalsIn(arg); forbidden.MatchString(format) {
+				t.Errorf("%s gets the format %s; want a plain %%q only in refuse, and unicode15.Quote elsewhere", name, format)
 			}
 		}
 	}
+}
+
+// literalsIn returns the literal parts of a concatenation.
+func literalsIn(e ast.Expr) string {
+	switch e := e.(type) {
+	case *ast.BasicLit:
+		return e.Value
+	case *ast.BinaryExpr:
+		return literalsIn(e.X) + literalsIn(e.Y)
+	}
+	return ""
 }

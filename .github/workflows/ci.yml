@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        go: [1.26.x, 1.27.x]
+        go: [oldstable, stable] # the two supported releases, so a new one is tested in its first week
     steps:
       - uses: actions/checkout@v5
         with:
@@ -28,5 +28,5 @@ jobs:
           go-version: ${{ matrix.go }}
           check-latest: true
       - run: .ci/run
-      - run: ./scripts/test.sh current
+      - run: ./scripts/test.sh current | sed "s/^/    /" | tee -a "$GITHUB_STEP_SUMMARY"
         if: ${{ !cancelled() && github.event_name == 'schedule' }}

@@ -76,6 +76,8 @@ func (p *Provider) read(ctx context.Context, m *metadata, redirect, response str
 	if err != nil {
 		return nil, err
 	}
+
+	// The library refuses an ended session too, but only beyond the clock skew that it allows.
 	if u.Until = sessionEnd(found); !u.Until.IsZero() && !p.cfg.Now().Before(u.Until) {
 		return nil, account.Fail(account.Unreachable, "the provider's session ended at %s (SessionNotOnOrAfter), so one of the two clocks is wrong",
 			u.Until.UTC().Format(time.RFC3339))

@@ -98,7 +98,7 @@ const MaxName = 256
 // ignoreCase is set. Every name from an external source must go through it.
 func Canonical(name string, ignoreCase bool) string {
 	if ignoreCase {
-		name = unicode15.ToLower(name) // Nodes that different compilers built must agree on the name.
+		name = unicode15.ToLower(name) // Nodes that different compilers built must agree on its case.
 	}
 	return norm.NFC.String(strings.TrimSpace(name))
 }

@@ -57,6 +57,10 @@ need_root() {
 # next, so the process ID stays the same.
 as_user() {
   local words=(env -i PATH="$PATH" LANG=C.UTF-8) low_port_rights=(--{inh,ambient}-caps=+net_bind_service)
+
+  # Like the unit, keep the secrets of a crashed program from the system's crash handler. A hard limit of 0 may forbid this.
+  if prlimit --core=1 true 2>/dev/null; then words+=(prlimit --core=1); fi
+
   if [ "$user" != root ]; then
     words+=(setpriv --reuid "$user" --regid "$(id -g "$user")" --init-groups)
     # Like the unit, allow ports below 1024. A container may lack the capability.

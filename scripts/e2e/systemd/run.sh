@@ -36,6 +36,7 @@ can=$(id -un)
 for path in /etc/usher/usher.yaml /var/lib/usher/node.key /srv/usher/apps/.usher/index.db; do [ ! -r $path ] || can="$can reads:$path"; done
 [ ! -w /srv/usher/apps ] || can="$can deploys"
 [ ! -x /srv/usher/apps/.usher ] || can="$can sees-updates"
+grep -q '^Max core file size  *1  *1 ' /proc/self/limits || can="$can dumps-secrets"
 mkdir "$USHER_APP_DATA"
 echo "$can" >"$USHER_APP_DATA/report"
 exec sleep 1000
@@ -100,6 +101,7 @@ APP
 export_program() {
   cat <<'TASK'
 #!/bin/sh -e
+grep '^Max core file size  *1  *1 ' /proc/self/limits # a task inherits the limit that keeps crashes from the journal
 cd /srv/usher/exports
 staged=$(mktemp -d -p .)
 echo 1000 >"$staged/rows"

@@ -2,6 +2,7 @@
 # Functions that provide programs from Debian and conda-forge without installing them. Other scripts source this file.
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/usher-bench
+debian_release=${DEBIAN_RELEASE:-bookworm} # of the machines that the tests boot; trixie is Debian 13
 
 # find_debian PROGRAM PACKAGE LIBRARY... sets $found to the program's path. If it is not on PATH, its package and any
 # missing libraries are unpacked into the cache, and the library directories are added to $libraries. If that fails, it
@@ -70,12 +71,12 @@ build_usher() {
   fi
 }
 
-# copy_debian NAME PACKAGE,... TARGET copies a minimal Debian 12 with these packages, which is cached under NAME.
+# copy_debian NAME PACKAGE,... TARGET copies a minimal Debian with these packages, which is cached under NAME.
 copy_debian() {
-  local debian=${XDG_CACHE_HOME:-$HOME/.cache}/usher-ci/debian-bookworm-$1
+  local debian=${XDG_CACHE_HOME:-$HOME/.cache}/usher-ci/debian-$debian_release-$1
   if [ ! -d "$debian" ]; then
     mkdir -p "${debian%/*}"
-    unshare --mount debootstrap --variant=minbase --include="$2" bookworm "$work/debian" | tail -n 1
+    unshare --mount debootstrap --variant=minbase --include="$2" "$debian_release" "$work/debian" | tail -n 1
     mv "$work/debian" "$debian"
   fi
   cp -a "$debian" "$3"

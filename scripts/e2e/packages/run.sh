@@ -25,7 +25,7 @@ show_logs() { :; } # there are no logs in $work
 
 # debian prints the path of a cached archive of a minimal Debian system, creating it if necessary.
 debian() {
-  local suite=bookworm cache=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/usher-ci
+  local suite=${DEBIAN_RELEASE:-bookworm} cache=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/usher-ci
   local file=$cache/debian-$suite.tar
   if [ ! -s "$file" ]; then
     mkdir -p "$cache"

@@ -650,9 +650,9 @@ inside() {
 
 # copy_image copies the machines' system to $work/image. It has Shiny, because they cannot reach Debian's archive.
 copy_image() {
-  local own=${XDG_CACHE_HOME:-$HOME/.cache}/usher-ci/debian-bookworm-printed
+  local own=${XDG_CACHE_HOME:-$HOME/.cache}/usher-ci/debian-$debian_release-printed
   if [ ! -d "$own" ]; then
-    copy_debian vagrant systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,ifupdown,procps,udev "$work/new" # shared with vagrant/run.sh
+    copy_debian server systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,ifupdown,procps,udev "$work/new"
     DEBIAN_FRONTEND=noninteractive chroot "$work/new" sh -ec 'apt-get -qq update
       apt-get install -qq -y --no-install-recommends -o DPkg::Options::=--force-unsafe-io r-cran-shiny; apt-get clean' >/dev/null
     mv "$work/new" "$own"

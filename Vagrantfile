@@ -1,8 +1,10 @@
-# An usher cluster on three Debian 12 machines, with the documents, portal and task of usher demo.
+# An usher cluster on three AlmaLinux 9 machines, with the documents, portal and task of usher demo.
 #
 #   vagrant up      ends by printing what to try; after a failure or a change to the code, run it again
 #
-# This host needs Go 1.26. Debian 12 has an older version, so the binary is built here, for the guests' architecture.
+# For another box, set USHER_BOX to its name, and USHER_BOX_URL to its catalog or file. Machines that exist keep their box.
+#
+# This host needs Go 1.26 or later. The guests have no Go, so the binary is built here, for their architecture.
 # The binary, the scripts and the join token are uploaded over SSH, so the provider does not need to support shared
 # folders.
 
@@ -15,6 +17,16 @@ Vagrant.require_version(RUBY_PLATFORM.match?(/arm|aarch64|darwin/) ? ">= 2.4.0" 
 ENV["VAGRANT_NO_PARALLEL"] = "yes" # each machine looks at the others to find the cluster
 
 module Usher
+  # setting returns an environment variable, or the default if it is unset or empty.
+  def self.setting(name, default) #: (String, String) -> String
+    ENV[name].to_s.empty? ? default : ENV[name]
+  end
+
+  # HashiCorp has announced the end of its registry of boxes, and Debian has no catalog of its own.
+  CATALOG ||= "https://vagrant.almalinux.org"
+  BOX ||= setting("USHER_BOX", "almalinux/9") # version 10 needs a CPU with AVX2
+  BOX_URL ||= setting("USHER_BOX_URL", "#{CATALOG}/#{BOX}")
+
   # This must not be the provider's default network, in which all machines have the same address.
   NETWORK ||= "192.168.56"
   NODES ||= (1..3).to_h { |n| ["n#{n}", "#{NETWORK}.#{10 + n}"] }.freeze
@@ -162,6 +174,8 @@ module Usher
         Next, try these commands:
 
           vagrant ssh n2 -c 'sudo usher status'
+          vagrant ssh n2 -c 'sudo usher members'
+          vagrant ssh n2 -c 'sudo usher license show'
           vagrant ssh n2 -c 'sudo usher session list'
           vagrant ssh n2 -c 'sudo usher task history reload-sales'
           vagrant ssh n2 -c 'printf "city,people\\nOslo,717710\\n" >cities.csv && sudo usher file put cities.csv documents/'
@@ -184,7 +198,12 @@ module Usher
 end
 
 Vagrant.configure("2") do |config|
-  config.vm.box = "bento/debian-12" # for amd64 and arm64
+  config.vm.box = Usher::BOX
+  config.vm.box_url = Usher::BOX_URL
+  # Vagrant would look in HashiCorp's registry for a URL of the form "a/b", and for updates of a box that came from there.
+  config.vm.box_server_url = Usher::CATALOG
+  config.vm.box_check_update = false
+
   config.vm.synced_folder ".", "/vagrant", disabled: true
   # Vagrant marks a machine as provisioned before its provisioners run, and would never complete one that has failed.
   config.vm.provision "usher", type: :usher, run: "always"
@@ -206,10 +225,9 @@ Vagrant.configure("2") do |config|
       end
       # The console listens on the guest's loopback, which a forwarded port cannot reach, so SSH carries it.
       node.ssh.extra_args = ["-L", "127.0.0.1:14748:127.0.0.1:14748"] if name == Usher::FIRST
-      node.vm.provider("libvirt") { |_, override| override.vm.box = "debian/bookworm64" }
       %w[virtualbox vmware_desktop parallels libvirt].each do |provider|
         node.vm.provider(provider) do |p|
-          p.memory = 512
+          p.memory = 1024
           p.cpus = 1
         end
       end

@@ -26,7 +26,7 @@ module Namespaces
     def call(env) #: (Hash[Symbol, untyped]) -> void
       @machine.id ||= @machine.name.to_s
       doors = networks(:forwarded_port).reject { |port| port[:id] == "ssh" }.map { |port| "#{port[:host]}:#{port[:guest]}" }
-      script("--start", "#{@machine.provider.ssh_info[:port]}:22", *doors)
+      script("--start", @machine.box.directory.join("root.tar").to_s, "#{@machine.provider.ssh_info[:port]}:22", *doors)
       @app.call(env)
     end
   end
@@ -70,12 +70,13 @@ module Namespaces
       { host: "127.0.0.1", port: 2200 + @machine.name[/\d+/].to_i }
     end
 
-    # Like VirtualBox's, the action up also runs the provisioners of a machine that is running.
+    # Like VirtualBox's, the action up fetches the box only for a new machine, and also runs the provisioners of one that is running.
     def action(name) #: (Symbol) -> Vagrant::Action::Builder
       running = state.id == :running
       boot = running ? [] : [Network, Builtin::SetHostname, Boot, Builtin::WaitForCommunicator]
+      box = @machine.id ? Builtin::BoxCheckOutdated : Builtin::HandleBox
       steps = {
-        up: [Builtin::ConfigValidate, Builtin::Provision, *boot], provision: [Builtin::Provision], ssh_run: [Builtin::SSHRun],
+        up: [box, Builtin::ConfigValidate, Builtin::Provision, *boot], provision: [Builtin::Provision], ssh_run: [Builtin::SSHRun],
         halt: running ? [[Builtin::GracefulHalt, :poweroff, :running], PowerOff] : [], destroy: [PowerOff, Delete]
       }.fetch(name)
       Vagrant::Action::Builder.new.tap { |builder| steps.each { |step| builder.use(*step) } }
@@ -84,6 +85,6 @@ module Namespaces
 
   class Plugin < Vagrant.plugin("2")
     name "namespaces"
-    provider(:namespaces, box_optional: true, parallel: true) { Provider }
+    provider(:namespaces, parallel: true) { Provider }
   end
 end

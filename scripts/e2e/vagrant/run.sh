@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Tests the Vagrantfile with real Vagrant: a failed first attempt, the commands that it prints, the replacement of each
-# machine, a halt, and a new binary. The machines are Debian containers with systemd and sshd (see provider.rb), in a
-# network of their own. It needs root, vagrant, debootstrap, socat and a cgroup2 mount.
+# Tests the Vagrantfile with real Vagrant: where it looks for the box, a failed first attempt, the commands that it prints, the
+# replacement of each machine, a halt, and a new binary. The machines are Debian containers with systemd, sshd and NetworkManager (see
+# provider.rb), in a network of their own. It needs root, vagrant, debootstrap, socat and a cgroup2 mount.
 #
 #   ./scripts/e2e/vagrant/run.sh                      with a binary built from this checkout
 #   USHER_BINARY=FILE ./scripts/e2e/vagrant/run.sh    with this one
@@ -10,27 +10,34 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/lib.sh"
 # shellcheck source=scripts/kit/debian.sh
 . "$(dirname "$0")/../../kit/debian.sh"
+# shellcheck source=scripts/kit/box.sh
+. "$(dirname "$0")/../../kit/box.sh"
 cd "$(dirname "$0")/../../.."
 
-# make_image makes what a Vagrant box provides, without the parts that need real devices.
-make_image() {
-  local keys=$work/image/home/vagrant/.ssh
-  copy_debian vagrant systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,ifupdown,procps,udev "$work/image"
-  chroot "$work/image" useradd --create-home --shell /bin/bash vagrant
-  echo 'vagrant ALL=(ALL) NOPASSWD: ALL' >"$work/image/etc/sudoers.d/vagrant"
-  install -D -m 0600 "$(dpkg -L vagrant | grep '/vagrant\.pub$' | head -n 1)" "$keys/authorized_keys"
-  chroot "$work/image" chown -R vagrant: /home/vagrant
-  printf 'auto lo eth0\niface lo inet loopback\niface eth0 inet static\n  address 10.0.2.15/24\n' >"$work/image/etc/network/interfaces"
-  printf '[Service]\nType=oneshot\nExecStart=/bin/true\n' >"$work/image/etc/systemd/system/ifup@.service"
-  chroot "$work/image" systemctl --quiet mask systemd-udevd{.service,-control.socket,-kernel.socket} systemd-udev-trigger ifupdown-pre
+# make_box publishes a box without the parts that need real devices.
+make_box() {
+  local root=$work/image
+  copy_debian box "$box_packages" "$root"
+  imitate_almalinux "$root"
+  configure_eth0 "$root" method=manual address1=10.0.2.15/24
+  chroot "$root" systemctl --quiet mask systemd-udevd{.service,-control.socket,-kernel.socket} systemd-udev-trigger
+
+  mkdir "$work/box"
+  tar -C "$root" --exclude '*.deb' -cf "$work/box/root.tar" .
+  echo '{"provider":"namespaces"}' >"$work/box/metadata.json"
+  publish_box test/first namespaces "$work/box"
+  sed 's,test/first,almalinux/9,' "$work/catalog/namespaces.json" >"$work/catalog/almalinux.json"
 }
 
-# start NAME HOST-PORT:GUEST-PORT... boots a machine. Like VirtualBox, it gives every machine the same address on eth0,
+# start NAME IMAGE HOST-PORT:GUEST-PORT... boots a machine. Like VirtualBox, it gives every machine the same address on eth0,
 # forwards ports to it, and connects eth1 to the private network.
 start() {
   local name=$1 port outer
   stop "$name"
-  [ -d "$work/$name" ] || cp -a "$work/image" "$work/$name"
+  if [ ! -d "$work/$name" ]; then
+    mkdir "$work/$name"
+    tar -C "$work/$name" --numeric-owner -xf "$2"
+  fi
   mkdir -p "$cgroup/$name/machine"
   echo $$ >"$cgroup/$name/machine/cgroup.procs"
   exec >>"$work/$name.log" 2>&1 </dev/null
@@ -40,7 +47,7 @@ start() {
   echo $$ >"$cgroup/$name/ports/cgroup.procs"
   soon nsenter --target "$outer" --net ip link show wire
   ip link add "port$outer" master private up type veth peer name eth1 netns "$outer"
-  for port in "${@:2}"; do
+  for port in "${@:3}"; do
     setsid socat "TCP-LISTEN:${port%:*},bind=127.0.0.1,reuseaddr,fork" \
       "EXEC:nsenter --target $outer --net socat - TCP\\:10.0.2.15\\:${port#*:}" &
   done
@@ -76,12 +83,43 @@ one_cluster() {
   echo "ok: three live nodes"
 }
 
+# looks_at URL VARIABLE=VALUE... succeeds if, with these variables, vagrant up wants its box from that URL and no other.
+looks_at() {
+  : >"$work/urls"
+  env "${@:2}" vagrant up || true # the test's curl refuses the URL
+  sort -u "$work/urls" | diff - <(echo "$1")
+}
+
+find_box() {
+  local alma=https://vagrant.almalinux.org
+  expect "the default box is in AlmaLinux's catalog" looks_at "$alma/almalinux/9"
+  expect "also if the variables are empty" looks_at "$alma/almalinux/9" USHER_BOX= USHER_BOX_URL=
+  expect "a name alone does not lead to HashiCorp's registry" looks_at "$alma/test/other" USHER_BOX=test/other
+  expect "nor does a name in place of the URL" looks_at "$alma/test/other" USHER_BOX_URL=test/other
+  : >"$work/urls"
+}
+
+# change_box continues with the default box, while the machines have another.
+change_box() {
+  unset USHER_BOX
+  USHER_BOX_URL=$catalog/almalinux.json
+  : >"$work/urls"
+  expect "halt n2" vagrant halt n2
+  expect "the machines start with the box that they have" vagrant up
+  expect "Vagrant fetches no box, and looks for no update" fails grep . "$work/urls"
+}
+
 operate() {
   local name line
   ip link set lo up
   ip link add private up type bridge
   cd "$work/project"
+  mkdir -p "$cgroup/catalog"
+  (echo "$BASHPID" >"$cgroup/catalog/cgroup.procs" && serve_catalog) &
+  expect "the catalog responds" soon curl -fsS "$catalog/namespaces.json"
 
+  find_box
+  export USHER_BOX=test/first USHER_BOX_URL=$catalog/namespaces.json
   expect "without Go, up fails" says 'Go 1.26 or later' env FAILING=list vagrant up
   expect "before it creates a machine" test ! -d "$work/n1"
   expect "a failed build stops up" fails env FAILING=build vagrant up
@@ -89,16 +127,21 @@ operate() {
   expect "the next up completes the cluster" vagrant up
   sed -n 's/^  \(vagrant ssh .*\)/\1/p' "$work/said" >"$work/tour"
   one_cluster
+  expect "the box came from the catalog alone" diff <(sort -u "$work/urls") <(printf '%s\n' "$catalog"/namespaces.{box,json})
+  expect "NetworkManager runs the private network" says '^eth1:connected$' on n2 'nmcli --get-values device,state device'
+  expect "sudo has Red Hat's path" says '^/sbin:/bin:/usr/sbin:/usr/bin$' on n2 'sudo printenv PATH'
   expect "it prints what to try" test -s "$work/tour"
   while read -r line; do expect "$line" bash -c "$line" </dev/null; done <"$work/tour"
   expect "the saved file is served" soon says Oslo curl -fsS http://127.0.0.1:8083/doc/cities
   expect "the console's link comes with a tunnel" says 'ssh -L' on n2 'sudo usher console'
 
+  change_box
   for name in n1 n2 n3; do
     expect "destroy $name" vagrant destroy -f "$name"
     if [ "$name" = n3 ]; then expect "up n3" vagrant up n3; else expect "up" vagrant up; fi
     one_cluster
   done
+  expect "the new machines have the default box" says '^almalinux/9 ' vagrant box list
 
   expect "halt" vagrant halt
   echo >>"$work/usher" # a binary with other content
@@ -126,19 +169,26 @@ main() {
   cgroup=$(own_cgroup)/vagrant-test-$$
   work=$(mktemp -d)
   trap cleanup EXIT
-  make_image
+  make_box
   build_usher -buildvcs=false
   [ "$binary" = "$work/usher" ] || cp "$binary" "$work/usher"
   mkdir -p "$work"/{bin,home,project/out}
   cp -r Vagrantfile scripts "$work/project"
-  cp scripts/e2e/vagrant/provider.rb "$work/home/Vagrantfile"
+  cat scripts/e2e/vagrant/{provider,guest}.rb >"$work/home/Vagrantfile"
   # This go fails on request, and builds by copying.
   cat >"$work/bin/go" <<'GO'
 #!/bin/sh
 [ "$1" != "${FAILING:-}" ] || exit 1
 [ "$1" != build ] || cp "$work/usher" "$5"
 GO
-  chmod +x "$work/bin/go"
+  # Vagrant downloads with curl. This one records the URL, and connects to nothing but loopback.
+  cat >"$work/bin/curl" <<CURL
+#!/bin/sh
+for url; do :; done
+case \$url in http://127.0.0.1:808?/*) ;; *) echo "\$url" >>"$work/urls" ;; esac
+case \$url in http://127.0.0.1:*) exec $(command -v curl) "\$@" ;; *) exit 6 ;; esac
+CURL
+  chmod +x "$work"/bin/*
   export work cgroup USHER_TEST_SCRIPT=$self PATH=$work/bin:$PATH VAGRANT_HOME=$work/home
   export VAGRANT_DEFAULT_PROVIDER=namespaces VAGRANT_CHECKPOINT_DISABLE=1 VAGRANT_NO_PLUGINS=1 no_proxy=127.0.0.1
   unshare --net "$self" --operate

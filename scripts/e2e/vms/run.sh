@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the unmodified Vagrantfile on three virtual machines, follows what vagrant up prints, and cuts the power of all three during
-# writes. QEMU emulates the machines, and the box is built with debootstrap, so it needs neither KVM nor the download of a box. Run it as
-# root on an idle Debian 12 with these packages:
+# writes. QEMU emulates the machines, and a catalog on loopback serves the box, so it needs neither KVM nor the download of a box. The box
+# is a Debian that resembles AlmaLinux, with SELinux enforcing. Run it as root on an idle Debian 12 with these packages:
 #
 #   vagrant vagrant-libvirt qemu-system-x86 qemu-utils libvirt-daemon-system libvirt-clients dnsmasq-base iptables debootstrap
 #
@@ -11,33 +11,41 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/lib.sh"
 # shellcheck source=scripts/kit/debian.sh
 . "$(dirname "$0")/../../kit/debian.sh"
+# shellcheck source=scripts/kit/box.sh
+. "$(dirname "$0")/../../kit/box.sh"
 cd "$(dirname "$0")/../../.."
 
 patience=600 # seconds; only guards against a hang
 least_writes=30
 
-# make_box installs a box under the name that the Vagrantfile uses for libvirt.
+# make_box publishes a box under the Vagrantfile's default name. The kernel stays outside, because libvirt.rb boots it directly.
 make_box() {
-  local root=$work/root box=$VAGRANT_HOME/boxes/debian-VAGRANTSLASH-bookworm64/0/libvirt
-  local packages=systemd,systemd-sysv,udev,dbus,openssh-server,sudo,ifupdown,isc-dhcp-client,iproute2,kmod,procps
-  copy_debian vms "$packages,initramfs-tools,linux-image-cloud-amd64" "$root"
-  chroot "$root" useradd --create-home --shell /bin/bash --password '*' vagrant
-  echo 'vagrant ALL=(ALL) NOPASSWD: ALL' >"$root/etc/sudoers.d/vagrant"
-  install -D -m 0600 "$(dpkg -L vagrant | grep '/vagrant\.pub$' | head -n 1)" "$root/home/vagrant/.ssh/authorized_keys"
-  chroot "$root" chown -R vagrant: /home/vagrant
-  printf 'auto lo eth0\niface lo inet loopback\niface eth0 inet dhcp\n' >"$root/etc/network/interfaces"
+  local root=$work/root box=$work/box
+  copy_debian selinux "$box_packages,kmod,initramfs-tools,linux-image-cloud-amd64,selinux-policy-default" "$root"
+  imitate_almalinux "$root"
+  configure_eth0 "$root" method=auto
+
+  # Only a guest may install this package, because its script sets the crash handler of the running kernel, even from a chroot.
+  chroot "$root" sh -ec 'apt-get -qq update; cd /opt; apt-get -qq -o APT::Sandbox::User=root download systemd-coredump; apt-get clean'
+
   echo '/dev/vda / ext4 defaults 0 1' >"$root/etc/fstab"
   echo box >"$root/etc/hostname"
   echo '127.0.0.1 localhost box' >"$root/etc/hosts"
   truncate --size 0 "$root"/etc/{machine-id,resolv.conf,apt/sources.list}
 
-  mkdir -p "$box"
+  # The labels come last, so that every file has one.
+  sed -i 's/^SELINUX=.*/SELINUX=enforcing/' "$root/etc/selinux/config"
+  unshare --mount-proc --root "$root" setfiles -m -F -e /proc /etc/selinux/default/contexts/files/file_contexts /
+
+  mkdir -p "$box" "$VAGRANT_HOME"
   cp "$root"/boot/vmlinuz-* "$VAGRANT_HOME/vmlinuz"
   cp "$root"/boot/initrd.img-* "$VAGRANT_HOME/initrd.img"
-  cp scripts/e2e/vms/libvirt.rb "$VAGRANT_HOME/Vagrantfile"
+  cat scripts/e2e/{vms/libvirt,vagrant/guest}.rb >"$VAGRANT_HOME/Vagrantfile"
+
   mke2fs -q -t ext4 -d "$root" "$work/box.raw" 4G
   qemu-img convert -f raw -O qcow2 "$work/box.raw" "$box/box.img"
   echo '{"provider":"libvirt","format":"qcow2","virtual_size":4}' >"$box/metadata.json"
+  publish_box almalinux/9 libvirt "$box"
 }
 
 start_libvirt() {
@@ -85,6 +93,24 @@ follow_tour() {
       *'vagrant up'*) whole_cluster ;;
     esac
   done
+}
+
+# crash SECRET PROPERTY runs a service on n3 that has this property, and crashes with the secret in its environment.
+crash() { says 'status=SEGV' on n3 "sudo systemd-run --wait -p $2 -E SECRET=$1 perl -e 'kill SEGV => \$\$'"; }
+
+# crash_with_secrets checks that the units' limit keeps a crash from systemd-coredump. The handler is the guest's, not this host's.
+crash_with_secrets() {
+  local unit report='sudo journalctl --all --identifier systemd-coredump --output-fields COREDUMP_ENVIRON --output cat'
+  step 'crashes with secrets'
+  expect "n3 gets systemd-coredump" on n3 'sudo dpkg --install --force-depends-version /opt/systemd-coredump_*.deb'
+
+  for unit in scripts/*.service; do
+    expect "a program crashes with the limit of $unit" crash hidden "$(grep ^LimitCORE= "$unit")"
+  done
+  expect "and one with a limit of 0" crash shown LimitCORE=0
+
+  expect "the journal has the secret of the last" retry "$patience" says SECRET=shown on n3 "$report"
+  expect "but of no other" fails says SECRET=hidden on n3 "$report"
 }
 
 open_console() {
@@ -135,12 +161,19 @@ cut_power() {
 }
 
 operate() {
+  local name
   start_libvirt
+  serve_catalog &
+  expect "the catalog responds" soon curl -fsS "$USHER_BOX_URL"
+
   step 'vagrant up'
   vagrant up 2>&1 | tee "$work/tour"
   mapfile -t doors < <(sed -n 's,^  \(http://.*/usher/\)$,\1,p' "$work/tour")
   expect "it prints three doors" test "${#doors[@]}" = 3
   whole_cluster
+  for name in n1 n2 n3; do expect "SELinux is enforcing on $name" says Enforcing on "$name" 'sudo getenforce'; done
+
+  crash_with_secrets
   cut_power
   open_console
   follow_tour
@@ -154,6 +187,7 @@ main() {
   trap 'rm -rf --one-file-system "$work"' EXIT
   export work VAGRANT_HOME=$work/home VAGRANT_DOTFILE_PATH=$work/state
   export VAGRANT_DEFAULT_PROVIDER=libvirt VAGRANT_CHECKPOINT_DISABLE=1 LIBVIRT_DEFAULT_URI=qemu:///system no_proxy=127.0.0.1
+  export USHER_BOX='' USHER_BOX_URL=$catalog/libvirt.json
   step 'the box'
   make_box
   go list -deps ./cmd/usher >/dev/null # downloads the modules, because the Vagrantfile will build without a network

@@ -3,7 +3,7 @@
 # this file after lib.sh and debian.sh, and calls boot when it is run with --boot.
 
 frameworks=/opt/frameworks # on the machines, because the units hide the home directories
-debian_name=restart debian_packages=systemd,needrestart,libssl3 # a script that needs other packages changes both
+debian_name=restart debian_packages=systemd,needrestart # a script that needs other packages changes both
 
 guest() { nsenter --target "${init[$1]}" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "${@:2}"; }
 says() { grep -q -- "$1" <<<"$(guest "${@:2}" 2>&1)"; }

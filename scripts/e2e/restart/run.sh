@@ -47,7 +47,7 @@ repack() {
 
 make_image() {
   local root=$work/image
-  copy_debian restart systemd,needrestart,libssl3 "$root"
+  copy_debian restart systemd,needrestart "$root"
   dpkg-deb --raw-extract "$1" "$work/package"
   repack new 2
   repack next 3

@@ -104,6 +104,8 @@ change_box() {
   unset USHER_BOX
   USHER_BOX_URL=$catalog/almalinux.json
   : >"$work/urls"
+  find "$VAGRANT_HOME" -name box_update_check -delete # Vagrant would look for an update only once an hour
+
   expect "halt n2" vagrant halt n2
   expect "the machines start with the box that they have" vagrant up
   expect "Vagrant fetches no box, and looks for no update" fails grep . "$work/urls"

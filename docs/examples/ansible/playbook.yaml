@@ -87,15 +87,21 @@
           delegate_to: "{{ member }}"
           register: token
           no_log: true
+          failed_when: false # no_log would hide the error, and a rescue section would run on all machines from ansible-core 2.17 on
+        - name: Check that the token was created
+          ansible.builtin.fail: {msg: "{{ token.stderr | default(token.msg, true) }}"}
+          when: token.rc | default(1) != 0
         - name: Join with the token
           ansible.builtin.command:
             cmd: usher join {{ node_flags }} --join-token-file - {{ (token.stdout | from_json).contacts | join(' ') }}
             stdin: "{{ (token.stdout | from_json).token }}"
+          register: joined
           throttle: 1
           no_log: true
-      rescue:
-        - name: Show the error, which contains no secret
-          ansible.builtin.fail: {msg: "{{ ansible_failed_result.stderr | default(ansible_failed_result.msg) }}"}
+          failed_when: false
+        - name: Check that the machine has joined
+          ansible.builtin.fail: {msg: "{{ joined.stderr | default(joined.msg, true) }}"} # usher's errors contain no secret
+          when: joined.rc | default(1) != 0
 
     - name: Apply cluster.yaml
       ansible.builtin.command:

@@ -96,7 +96,7 @@ follow_tour() {
 }
 
 # crash SECRET PROPERTY runs a service on n3 that has this property, and crashes with the secret in its environment.
-crash() { says 'status=SEGV' on n3 "sudo systemd-run --wait -p $2 -E SECRET=$1 perl -e 'kill SEGV => \$\$'"; }
+crash() { says 'status=SEGV' on n3 "sudo systemd-run --wait -p $2 -E SECRET=$1 sh -c 'kill -SEGV 0'"; }
 
 # crash_with_secrets checks that the units' limit keeps a crash from systemd-coredump. The handler is the guest's, not this host's.
 crash_with_secrets() {

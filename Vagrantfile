@@ -64,7 +64,8 @@ module Usher
     end
 
     def running? #: () -> bool
-      machine.state.id == :running
+      # machine.state would need a lock, which Vagrant can leave locked when it kills the thread that has watched the boot.
+      machine.provider.state.id == :running
     end
 
     def installed? #: () -> bool

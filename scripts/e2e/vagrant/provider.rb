@@ -36,6 +36,13 @@ module Namespaces
       @app.call(env)
       interfaces = networks(:private_network).map { |n| { type: :static, ip: n[:ip], netmask: "255.255.255.0", interface: 1 } }
       @machine.guest.capability(:configure_networks, interfaces)
+
+      # Vagrant sometimes leaves this lock behind after a boot. Here it always does.
+      begin
+        @machine.env.machine_index.get(@machine.index_uuid)
+      rescue Vagrant::Errors::MachineLocked
+        nil # it has done so by itself
+      end
     end
   end
 

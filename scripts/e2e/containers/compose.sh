@@ -36,7 +36,6 @@ follow() {
   lines=$(block "$1") || fail "the page has no commands below $1"
   while read -r -u 3 line; do
     line=${line//ID-TIME/${backup:-}}
-    line=${line/docker-daemon:/containers-storage:}
     case $line in
       'docker compose exec'*) expect "$line" soon eval "$line" ;;
       *) expect "$line" eval "$line" ;;

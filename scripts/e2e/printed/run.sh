@@ -6,7 +6,7 @@
 #   ./scripts/e2e/printed/run.sh            with a package built from the last commit
 #   ./scripts/e2e/printed/run.sh PACKAGE    with this one
 #
-# PAGES selects some of the parts:
+# DEBIAN_RELEASE=trixie selects Debian 13 instead of 12. PAGES selects some of the parts:
 #
 #   guides     the first cluster, and then apps, sign-in, monitoring, backup, licenses, files, tasks and nodes on that cluster; after
 #              that, two applications fail, an agent stops, and a node boots without its backup disk

@@ -4,6 +4,8 @@
 #
 #   ./scripts/e2e/systemd/run.sh            with a package built from the last commit
 #   ./scripts/e2e/systemd/run.sh PACKAGE    with this one
+#
+# DEBIAN_RELEASE=trixie selects Debian 13 instead of 12.
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"

@@ -176,6 +176,7 @@ module Usher
 
           vagrant ssh n2 -c 'sudo usher status'
           vagrant ssh n2 -c 'sudo usher members'
+          vagrant ssh n1 -c 'usher demo license | sudo usher license apply -'
           vagrant ssh n2 -c 'sudo usher license show'
           vagrant ssh n2 -c 'sudo usher session list'
           vagrant ssh n2 -c 'sudo usher task history reload-sales'

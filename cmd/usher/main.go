@@ -65,11 +65,14 @@ func addCommands(h *machine.Host) {
 	p.Tree = func() []*cli.Command {
 		node := machine.Commands(h)
 		started := 1 + slices.IndexFunc(node, func(c *cli.Command) bool { return c.Name == "agent" }) // from init to agent
+		operate := cluster.Commands(p, h)
+		watched := 1 + slices.IndexFunc(operate, func(c *cli.Command) bool { return c.Name == "status" }) // members and status
 		return slices.Concat(
 			command.Group("Get started", demo.Command(p, h.Node.Init)),
 			command.Group("Get started", node[:started]...),
+			command.Group("Get started", operate[:watched]...),
 			command.Group("Manage this machine", node[started:]...),
-			command.Group("Operate the cluster", cluster.Commands(p, h)...),
+			command.Group("Operate the cluster", operate[watched:]...),
 			command.Group("Serve applications", append([]*cli.Command{apps.Command(p)}, sessions.Commands(p)...)...),
 			command.Group("Control access", append(access.Commands(p), licenses.Command(p))...),
 			command.Group("Schedule tasks", tasks.Commands(p)...),

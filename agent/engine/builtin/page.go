@@ -36,7 +36,7 @@ type pages struct {
 }
 
 func newPages() (*pages, error) {
-	html, err := template.ParseFS(web, "web/pages.html")
+	html, err := template.ParseFS(web, "web/*.html")
 	if err != nil {
 		return nil, fmt.Errorf("parse pages: %w", err)
 	}
@@ -122,7 +122,7 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request) {
 	for _, key := range keys {
 		p.Documents = append(p.Documents, documentLink{key, documentPath(key)})
 	}
-	s.render(w, "list", f.Nonce, p)
+	s.render(w, "list", p)
 }
 
 func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
@@ -137,7 +137,7 @@ func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
 	params.Del("part")
 	if part == "route" {
 		if f, ok := s.newPageFrame(w, r, key); ok {
-			s.render(w, "route-part", f.Nonce, f)
+			s.render(w, "route-part", f)
 		}
 		return
 	}
@@ -188,10 +188,10 @@ func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
 		p.Next = pageLink(params, q.Offset+q.Limit)
 	}
 	if part == "data" {
-		s.render(w, "data-part", f.Nonce, p)
+		s.render(w, "data-part", p)
 		return
 	}
-	s.render(w, "document", f.Nonce, p)
+	s.render(w, "document", p)
 }
 
 func pageLink(v url.Values, offset int) string {
@@ -235,23 +235,29 @@ func (s *Server) newPageFrame(w http.ResponseWriter, r *http.Request, key string
 		s.writeError(w, title, fmt.Errorf("generate nonce: %w", err))
 		return pageFrame{}, false
 	}
-	return pageFrame{
-		Title: title, Nonce: hex.EncodeToString(nonce[:]), Style: s.pages.style, Script: s.pages.script,
-		Route: s.routeOf(r, ss, key),
-	}, true
+
+	f := pageFrame{Title: title, Nonce: hex.EncodeToString(nonce[:]), Style: s.pages.style, Script: s.pages.script}
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'nonce-"+f.Nonce+"'; script-src 'nonce-"+f.Nonce+
+		"'; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'")
+
+	// A request is load until its response begins. The demo's page reads the whole cluster every second, and that wait must not keep
+	// new users away from this engine.
+	if r.URL.Query().Get("part") == "route" {
+		_ = http.NewResponseController(w).Flush() // A broken connection also fails the write that follows.
+	}
+
+	f.Route = s.routeOf(r, ss, key)
+	return f, true
 }
 
 // render buffers the page, so that an error does not leave half of one.
-func (s *Server) render(w http.ResponseWriter, name, nonce string, data any) {
+func (s *Server) render(w http.ResponseWriter, name string, data any) {
 	var b bytes.Buffer
 	if err := s.pages.html.ExecuteTemplate(&b, name, data); err != nil {
 		s.writeError(w, name, fmt.Errorf("render page: %w", err))
 		return
 	}
-	h := w.Header()
-	h.Set("Content-Type", "text/html; charset=utf-8")
-	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'nonce-"+nonce+"'; script-src 'nonce-"+nonce+
-		"'; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'")
 	if _, err := w.Write(b.Bytes()); err != nil {
 		s.log.Debug().Str(logs.Document, name).Err(err).Msg("page not written")
 	}

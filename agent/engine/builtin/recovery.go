@@ -19,6 +19,7 @@ const statesPerPage = 100
 type savedState struct {
 	Cookie     string                `json:"cookie"`
 	Selections map[string]Selections `json:"selections"`
+	Checklist  checklist             `json:"checklist,omitzero"`
 }
 
 // bind records the ID under which the door knows the session.
@@ -39,7 +40,7 @@ func (s *session) boundToOther(doorID string) bool {
 func (s *session) export() engine.SessionState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	state, err := json.Marshal(savedState{s.id, s.selections})
+	state, err := json.Marshal(savedState{s.id, s.selections, s.checklist})
 	// Send a placeholder that is just over the limit, so that the agent reports the state as too large and the response stays small.
 	if err != nil || len(state) > engine.MaxSessionState {
 		state = []byte(strconv.Quote(strings.Repeat(" ", engine.MaxSessionState)))
@@ -81,7 +82,7 @@ func (t *sessions) restore(doorID string, state []byte) error {
 	if json.Unmarshal(state, &saved) != nil || len(saved.Cookie) != 2*sessionBytes {
 		return errors.New("the state was not saved by the built-in engine")
 	}
-	s := &session{id: saved.Cookie, seen: t.now(), changes: &t.changes}
+	s := &session{id: saved.Cookie, seen: t.now(), changes: &t.changes, checklist: saved.Checklist}
 	var err error
 	for key, selected := range saved.Selections {
 		err = cmp.Or(err, s.updateSelections(key, selected))

@@ -2,29 +2,11 @@ package builtin
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"net/http"
 	"slices"
 	"strings"
 )
-
-// DemoFunc returns the demo's cluster as this node sees it now, or nil if it cannot tell.
-type DemoFunc func(context.Context) *Demo
-
-// Demo describes the cluster of usher demo.
-type Demo struct {
-	Nodes []DemoNode
-	Kill  string // the command that kills this node
-}
-
-// DemoNode is one node of a Demo.
-type DemoNode struct {
-	Name               string
-	Door               string // the URL of its door, without a path
-	Start              string // the command that restarts it
-	Up, Voter, Central bool
-}
 
 // route shows users which door, engine and session serve them.
 type route struct {
@@ -37,6 +19,8 @@ type route struct {
 	Path              string // of the page
 	Selection         string // the session's selections in the page's document, in words
 	Demo              *Demo  // nil outside usher demo
+	Crowd             crowdState
+	Guide             guide
 }
 
 func (s *Server) routeOf(r *http.Request, ss *session, key string) route {
@@ -51,7 +35,11 @@ func (s *Server) routeOf(r *http.Request, ss *session, key string) route {
 		out.Requests = ss.touch(s.o.Now())
 	}
 	if s.o.Demo != nil {
-		out.Demo = s.o.Demo(r.Context())
+		out.Demo = s.o.Demo(r.Context(), out.DoorSession)
+	}
+	if out.Demo != nil {
+		out.Crowd = s.crowd.state()
+		out.Guide = guideFor(out, ss.advance(out))
 	}
 	return out
 }
@@ -63,35 +51,6 @@ func (s Selections) words() string {
 		parts = append(parts, column+" "+strings.Join(s[column], " or "))
 	}
 	return strings.Join(parts, ", ")
-}
-
-func (d *Demo) where(keep func(DemoNode) bool) []DemoNode {
-	return slices.DeleteFunc(slices.Clone(d.Nodes), func(n DemoNode) bool { return !keep(n) })
-}
-
-// Up returns the nodes that gossip reports as alive.
-func (d *Demo) Up() []DemoNode { return d.where(func(n DemoNode) bool { return n.Up }) }
-
-// Down returns the other nodes.
-func (d *Demo) Down() []DemoNode { return d.where(func(n DemoNode) bool { return !n.Up }) }
-
-// Voters returns the nodes that vote in Raft.
-func (d *Demo) Voters() []DemoNode { return d.where(func(n DemoNode) bool { return n.Voter }) }
-
-// VotersUp returns the voters that are alive.
-func (d *Demo) VotersUp() []DemoNode {
-	return d.where(func(n DemoNode) bool { return n.Voter && n.Up })
-}
-
-// Quorum reports whether a majority of the voters is alive.
-func (d *Demo) Quorum() bool { return 2*len(d.VotersUp()) > len(d.Voters()) }
-
-// Central returns the name of the central node, or "" if there is none.
-func (d *Demo) Central() string {
-	if found := d.where(func(n DemoNode) bool { return n.Central && n.Up }); len(found) > 0 && d.Quorum() {
-		return found[0].Name
-	}
-	return ""
 }
 
 // OtherDoors returns the live nodes other than the one whose door the request came through.

@@ -11,13 +11,25 @@ import (
 
 // demoOf returns a demo of node-a, node-b and node-c in which the named nodes are down. node-b is central.
 func demoOf(down string) func(*Options) {
-	d := &Demo{Kill: "kill -9 100"}
+	return showing(threeNodes(down, "node-b"))
+}
+
+func threeNodes(down, central string) *Demo {
+	d := &Demo{}
 	for _, name := range []string{"node-a", "node-b", "node-c"} {
-		d.Nodes = append(d.Nodes, DemoNode{
-			Name: name, Door: "http://" + name, Start: "start " + name, Up: !strings.Contains(down, name), Voter: true, Central: name == "node-b",
-		})
+		n := DemoNode{Name: name, Door: "http://" + name, Start: "start " + name, Voter: true, Central: name == central}
+		if !strings.Contains(down, name) {
+			n.Up = true
+			n.Kill = "kill -9 " + name
+			n.Replica = &DemoReplica{License: "none", Setting: "30m"}
+		}
+		d.Nodes = append(d.Nodes, n)
 	}
-	return func(o *Options) { o.Demo = func(context.Context) *Demo { return d } }
+	return d
+}
+
+func showing(d *Demo) func(*Options) {
+	return func(o *Options) { o.Demo = func(context.Context, string) *Demo { return d } }
 }
 
 func TestPageTellsWhatHappenedToTheSession(t *testing.T) {
@@ -35,7 +47,7 @@ func TestPageTellsWhatHappenedToTheSession(t *testing.T) {
 		},
 		"at the start": {
 			options: demoOf(""),
-			present: []string{"kill -9 100", `href="http://node-c/doc/people"`, "3 of 3 nodes up", "<small>node-b</small>"},
+			present: []string{"kill -9 node-a", "kill -9 node-b", `href="http://node-c/doc/people"`, "3 of 3 nodes up", "<small>node-b</small>"},
 			missing: []string{`href="http://node-a/`, "has moved", `class="done"`},
 		},
 		"after a failover": {

@@ -6,6 +6,7 @@
 //	GET  /doc/{key}                     a document as a page; ?part=data or route gives one part of it
 //	GET  /doc/{key}/api/query           rows and sums as JSON
 //	GET  /doc/{key}/ws                  selections over a WebSocket
+//	POST /doc/{key}/slow, users         the buttons of the demo's page; absent elsewhere
 //	GET  /healthz, /counters            for agents and for tests
 //	GET  /.well-known/usher/load        the engine API of docs/reference/engine-api.md
 //	POST /.well-known/usher/reload, changed
@@ -84,6 +85,7 @@ type Server struct {
 	sessions *sessions
 	reloads  *reloadStats
 	pages    *pages
+	crowd    *crowd // idle outside the demo
 	mux      *http.ServeMux
 
 	requests         atomic.Int64
@@ -147,6 +149,7 @@ func assemble(o Options, root *os.Root) (*Server, error) {
 			dir: o.Dir, root: root, limit: o.MaxDocumentBytes, now: o.Now, life: life, log: log, docs: map[string]*document{},
 		},
 		sessions: &sessions{idle: o.SessionIdle, now: o.Now, rand: o.Rand, start: rand.Text(), byID: map[string]*session{}, swept: o.Now()},
+		crowd:    &crowd{now: o.Now, transport: &http.Transport{DisableKeepAlives: true}, waves: map[string]*wave{}},
 	}
 	s.loader.replaced = s.sessions.dropMissing
 	s.mux = s.routes()
@@ -239,6 +242,10 @@ func (s *Server) routes() *http.ServeMux {
 	// Session states include users' cookies, so these calls are protected even without a secret.
 	mux.HandleFunc("GET "+engine.DefaultPrefix+"sessions", s.requireAgent(s.serveSessionStates))
 	mux.HandleFunc("PUT "+engine.DefaultPrefix+"sessions/{id}", s.requireAgent(s.serveRestore))
+	if s.o.Demo != nil {
+		mux.HandleFunc("POST /doc/{key}/slow", s.button(func(*http.Request) error { return s.crowd.slowDown() }))
+		mux.HandleFunc("POST /doc/{key}/users", s.button(s.sendUsers))
+	}
 	return mux
 }
 
@@ -257,10 +264,13 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mux.ServeHTTP(w, r)
 }
 
-// countRequest counts requests by users.
+// countRequest counts requests by users, and delays them while the demo makes this engine slow.
 func (s *Server) countRequest(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		s.requests.Add(1)
+		if !r.URL.Query().Has("part") { // The page's own updates must show the slow minute as it happens.
+			s.crowd.delay(r.Context())
+		}
 		h(w, r)
 	}
 }

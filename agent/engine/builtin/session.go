@@ -36,6 +36,7 @@ type session struct {
 	doorID     string                // the value of X-Usher-Session
 	changed    uint64                // the value of sessions.changes at its last change, which cursors are compared with
 	history    history
+	checklist  checklist // zero outside the demo
 }
 
 // history is what the pages tell a user about the session's past. It is not saved.

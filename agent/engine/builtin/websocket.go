@@ -114,6 +114,7 @@ func (s *Server) handleMessage(c *websocket.Conn, ss *session, key string, msg [
 	if err != nil {
 		return err
 	}
+	s.crowd.delay(ctx)
 	requests := ss.touch(s.o.Now())
 	refused := t.checkColumns(m.Select)
 	if refused == nil {

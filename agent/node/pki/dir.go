@@ -458,6 +458,17 @@ func (l *Lock) writePID(pid int) error {
 	return err
 }
 
+// LockHolder returns the ID of the process that last took the lock of the data directory dir, or 0 if it is unknown or that process has
+// released the lock. The process may have been killed since.
+func LockHolder(dir string) int {
+	f, err := os.Open(filepath.Join(dir, datadir.Lock))
+	if err != nil {
+		return 0
+	}
+	defer f.Close()
+	return readPID(f)
+}
+
 func readPID(f *os.File) int {
 	b, err := io.ReadAll(io.NewSectionReader(f, 0, 32))
 	if err != nil {

@@ -8,6 +8,10 @@
   let wait = 500;
   /** @type {Record<string, number>} The number of the newest request for each part, so that a late response is ignored. */
   const asked = { data: 0, route: 0 };
+  /** @type {Record<string, string>} Each element as the engine last sent it. The page's own copy differs once a step is opened. */
+  const received = {};
+  /** The ID of the step that the visitor has opened out of turn, or "". */
+  let chosenStep = "";
 
   /**
    * Fetches a part of the page, and replaces the elements that have changed.
@@ -32,8 +36,11 @@
     const focused = document.activeElement.dataset.filter;
     for (const next of [...parsed.content.children]) {
       const old = document.getElementById(next.id);
-      if (!old || old.isEqualNode(next)) continue;
+      const isSame = received[next.id] === next.outerHTML || old?.isEqualNode(next);
+      received[next.id] = next.outerHTML;
+      if (!old || isSame) continue;
       old.replaceWith(next);
+      if (next.id === "steps" && chosenStep) next.querySelector(`li:not(.done) > #${chosenStep}`)?.setAttribute("open", "");
       if (next.id === "story") scrollTo(0, 0); // the news of a failover is at the top
     }
     if (focused) document.querySelector(`[data-filter="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
@@ -87,10 +94,22 @@
     return true;
   };
 
+  /**
+   * Presses one of the demo's buttons. If that fails, it shows the reason beside the button.
+   * @param {HTMLButtonElement} button
+   */
+  const press = async (button) => {
+    const response = await fetch(path + "/" + button.dataset.press, { method: "POST" }).catch(() => undefined);
+    if (!response?.ok) button.nextElementSibling.textContent = "That failed: " + (response ? await response.text() : "no response");
+    refresh("route");
+  };
+
   form.addEventListener("change", (e) => select(e.target.dataset.column, e.target.value));
   document.addEventListener("click", (e) => {
     const bar = e.target.closest("[data-filter]");
     if (bar && select(bar.dataset.of, bar.hasAttribute("aria-current") ? "" : bar.dataset.filter)) e.preventDefault();
+    if (e.target.matches("[data-press]")) press(e.target);
+    if (e.target.matches("#steps summary")) chosenStep = e.target.parentElement.open ? "" : e.target.parentElement.id;
   });
   connect();
 

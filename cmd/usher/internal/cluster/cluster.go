@@ -18,8 +18,8 @@ import (
 // Commands returns the commands that operate a cluster.
 func Commands(p *command.Program, services Services) []*cli.Command {
 	return []*cli.Command{
-		statusCommand(p), consoleCommand(p), warningCommand(p), nodeCommand(p, services),
 		{Name: "members", Usage: "list the nodes; the same as usher node list", Action: p.Action(command.Exactly(0), nodeList)},
+		statusCommand(p), consoleCommand(p), warningCommand(p), nodeCommand(p, services),
 		settingCommand(p), auditCommand(p), centralCommand(p), clusterCommand(p), caCommand(p),
 	}
 }

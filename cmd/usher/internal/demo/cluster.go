@@ -464,10 +464,11 @@ func (d *demo) addDocuments(ctx context.Context, c *api.Client) error {
 		}
 	}
 	spec := api.TaskSpec{Document: d.task, Every: api.Duration(demoTaskEvery)}
-	if _, err := c.PutTask(ctx, d.taskName(), spec); err != nil {
+	if _, err := c.PutTask(ctx, taskOf(d.task), spec); err != nil {
 		return fmt.Errorf("create task: %w", err)
 	}
 	return d.openPortal(ctx, c)
 }
 
-func (d *demo) taskName() string { return "reload-" + d.task }
+// taskOf returns the name of the task that reloads a document.
+func taskOf(document string) string { return "reload-" + document }

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -48,6 +49,11 @@ func Command(p *command.Program, create InitFunc) *cli.Command {
 				"else the newest:\n  eval \"$(usher demo env)\"",
 			Flags:  []cli.Flag{command.IntFlag("port-base", "use the demo whose ports start at N")},
 			Action: p.PlainAction(demoEnvRun),
+		}, {
+			Name: "license", Usage: "print a sample license with five session seats",
+			Description: "This command needs no cluster. To apply the sample to a cluster that you only try out:\n" +
+				"  usher demo license | usher license apply -",
+			Action: p.PlainAction(demoLicenseRun),
 		}, supervisorCommand(p), {
 			Name: "fill", Usage: "give a cluster of built-in engines the demo's content; the Vagrantfile uses it", Hidden: true,
 			Action: p.LocalAction(command.Exactly(0), func(c *command.Call) error { return fillCluster(c.Ctx, p, c.API, "") }),
@@ -58,6 +64,8 @@ func Command(p *command.Program, create InitFunc) *cli.Command {
 const (
 	maxDemoNodes     = 9
 	demoTaskEvery    = 30 * time.Second
+	demoDocument     = "sales" // the generated document that the task reloads
+	demoSeats        = 5
 	demoSeed         = 20_240_229
 	agentStopTimeout = 2 * time.Second // stop-timeout of the agents
 	demoStopTimeout  = 8 * time.Second // agents that have not stopped by then are killed
@@ -129,7 +137,7 @@ func newDemo(p *command.Program, c *cli.Context, create InitFunc) (*demo, error)
 // chooseTask returns the document that a task reloads.
 func (d *demo) chooseTask() (document string, err error) {
 	if d.documents == "" {
-		return "sales", nil
+		return demoDocument, nil
 	}
 	files, _ := os.ReadDir(d.documents) // sorted by name; an unreadable directory is treated as empty
 	for _, f := range files {
@@ -178,6 +186,20 @@ func demoEnvRun(p *command.Program, c *cli.Context) error {
 			o.Line("$env:PATH = %s + $env:PATH", powerShellQuote(bin+";"))
 		default:
 			o.Line(`export PATH=%s:"$PATH"`, output.ShellQuote(bin))
+		}
+	})
+}
+
+// demoLicenseRun prints a license that allows the largest demo. It has session seats, because the demo's users are anonymous.
+func demoLicenseRun(p *command.Program, c *cli.Context) error {
+	if err := command.Exactly(0).Check(c); err != nil {
+		return err
+	}
+
+	text := fmt.Sprintf("NUMBER_OF_CLUSTER_NODES;%d\nSESSION_CALS;%d\n", maxDemoNodes, demoSeats)
+	return p.Emit(c, api.LicenseSpec{Text: text}, func(o *output.Printer) {
+		for line := range strings.FieldsSeq(text) {
+			o.Line("%s", line)
 		}
 	})
 }
@@ -256,7 +278,9 @@ type demoState struct {
 	PID      int       `json:"pid"`
 	PortBase int       `json:"port_base"`
 	Began    time.Time `json:"began"`
-	Ready    *Ready    `json:"ready"` // nil while the demo is starting
+	Document string    `json:"document"` // the one that the task reloads
+	Env      string    `json:"env"`      // the command that points a terminal at the demo
+	Ready    *Ready    `json:"ready"`    // nil while the demo is starting
 }
 
 func (s demoState) ready() bool { return s.Ready != nil && len(s.Ready.Nodes) > 0 }
@@ -264,7 +288,7 @@ func (s demoState) ready() bool { return s.Ready != nil && len(s.Ready.Nodes) > 
 const stateName = "demo.json"
 
 func (d *demo) writeState(ready *Ready) error {
-	text, err := json.Marshal(demoState{PID: os.Getpid(), PortBase: d.base, Began: d.began, Ready: ready})
+	text, err := json.Marshal(demoState{PID: os.Getpid(), PortBase: d.base, Began: d.began, Document: d.task, Env: d.envCommand(), Ready: ready})
 	if err != nil {
 		return fmt.Errorf("write demo state: %w", err)
 	}
@@ -352,14 +376,18 @@ func (d *demo) print(o *output.Printer, s demoState) {
 	o.Line("\nCtrl-C stops all nodes and removes %s.", d.dir)
 }
 
+// envCommand returns the command that puts usher on the PATH and points it at a running node.
+func (d *demo) envCommand() string {
+	if d.p.Facts.Windows {
+		return d.command("demo", "env") + " | Invoke-Expression"
+	}
+	return `eval "$(` + d.command("demo", "env") + `)"`
+}
+
 // printCommands prints what to try next. Every command works as printed, in that order, in any directory.
 func (d *demo) printCommands(o *output.Printer, nodes []ReadyNode) {
-	env := `eval "$(%s)"`
-	if d.p.Facts.Windows {
-		env = "%s | Invoke-Expression"
-	}
 	o.Line("\nIn another terminal, the first line puts usher on the PATH and points it at a running node. Repeat it after a kill:\n")
-	o.Line("  "+env, d.command("demo", "env"))
+	o.Line("  %s", d.envCommand())
 	o.Line("  usher status\n  usher console\n")
 	if d.apps != nil {
 		o.Line("Edit an app and deploy it. New users get the new version, while open pages finish on the old one:\n")

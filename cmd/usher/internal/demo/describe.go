@@ -3,18 +3,34 @@ package demo
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/engine/builtin"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// describeTimeout limits how long a page waits for the node's own admin API.
-const describeTimeout = 2 * time.Second
+const (
+	// describeTimeout limits how long a page waits for the admin APIs.
+	describeTimeout = 2 * time.Second
+	// maxEvents is the length of the page's schedule, which thus covers about three minutes.
+	maxEvents = 7
+)
+
+// describer reads what the demo's page shows from the admin APIs. All reads are stale ones, so that the page works without a quorum.
+type describer struct {
+	p        *command.Program
+	document string // the one that the demo's task reloads
+	env      string // see builtin.Demo.Env
+	// started returns what the demo knows about a member, and false if the demo has not started it.
+	started func(api.Node) (ReadyNode, bool)
+	connect func(ReadyNode) (*api.Client, error)
+}
 
 // Describe returns the function with which the built-in engine of the agent in dataDir learns about the demo in dir. If dir is "",
 // the agent is not part of a demo, and Describe returns nil.
@@ -22,62 +38,168 @@ func Describe(p *command.Program, dir, dataDir string) builtin.DemoFunc {
 	if dir == "" {
 		return nil
 	}
-	return func(ctx context.Context) *builtin.Demo {
+	return func(ctx context.Context, session string) *builtin.Demo {
 		s, err := readDemo(dir)
 		if err != nil || !s.ready() {
 			return nil
 		}
-		self := slices.IndexFunc(s.Ready.Nodes, func(n ReadyNode) bool { return n.DataDir == dataDir })
-		if self < 0 {
+		self, found := s.Ready.find(func(n ReadyNode) bool { return n.DataDir == dataDir })
+		if !found {
 			return nil
 		}
-		c, err := api.NewClient(api.ClientConfig{Address: s.Ready.Nodes[self].API, Token: s.Ready.Token})
-		if err != nil {
-			return nil
-		}
-		return describeAt(ctx, p, c, func(members []api.Node) []builtin.DemoNode { return demoNodes(s.Ready.Nodes, members) })
+
+		return describer{
+			p: p, document: s.Document, env: s.Env,
+			started: func(m api.Node) (ReadyNode, bool) {
+				return s.Ready.find(func(n ReadyNode) bool { return n.ID == m.ID })
+			},
+			connect: func(n ReadyNode) (*api.Client, error) {
+				return api.NewClient(api.ClientConfig{Address: n.API, Token: s.Ready.Token})
+			},
+		}.describe(ctx, self, session)
 	}
+}
+
+func (r *Ready) find(match func(ReadyNode) bool) (ReadyNode, bool) {
+	if i := slices.IndexFunc(r.Nodes, match); i >= 0 {
+		return r.Nodes[i], true
+	}
+	return ReadyNode{}, false
 }
 
 // Describe is the builtin.DemoFunc of a development agent.
-func (d *DevAgent) Describe(ctx context.Context) *builtin.Demo {
-	c, err := d.dir.Client(d.name)
-	if err != nil {
-		return nil
-	}
-	return describeAt(ctx, d.p, c, func(members []api.Node) []builtin.DemoNode {
-		var started []ReadyNode
-		for _, m := range members {
-			started = append(started, ReadyNode{ID: m.ID, Door: "http://" + m.Door, Start: devJoinCommand})
-		}
-		return demoNodes(started, members)
-	})
+func (d *DevAgent) Describe(ctx context.Context, session string) *builtin.Demo {
+	return describer{
+		p: d.p, document: demoDocument, env: d.envCommand(),
+		started: func(m api.Node) (ReadyNode, bool) {
+			return ReadyNode{Name: m.Name, Door: "http://" + m.Door, DataDir: d.dir.Data(m.Name), Start: devJoinCommand}, true
+		},
+		connect: func(n ReadyNode) (*api.Client, error) { return d.dir.Client(n.Name) },
+	}.describe(ctx, ReadyNode{Name: d.name}, session)
 }
 
-// describeAt describes the cluster as the agent behind c sees it, and closes c.
-func describeAt(ctx context.Context, p *command.Program, c *api.Client, nodes func([]api.Node) []builtin.DemoNode) *builtin.Demo {
-	defer c.Close()
+// describe returns the cluster as self sees it, or nil if self does not list its members. Any other part that cannot be read is left out,
+// because the page asks again a second later.
+func (d describer) describe(ctx context.Context, self ReadyNode, session string) *builtin.Demo {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	members, err := c.Nodes(ctx, api.Stale()) // the page also works without a quorum
+
+	c, err := d.connect(self)
 	if err != nil {
 		return nil
 	}
-	return &builtin.Demo{Nodes: nodes(members.Items), Kill: fmt.Sprintf("%s %d", killCommand(p), os.Getpid())}
-}
+	defer c.Close()
 
-// demoNodes returns the nodes that the demo has started, unless they have been removed from the cluster since.
-func demoNodes(started []ReadyNode, members []api.Node) []builtin.DemoNode {
-	var out []builtin.DemoNode
-	for _, n := range started {
-		if i := slices.IndexFunc(members, func(m api.Node) bool { return m.ID == n.ID }); i >= 0 {
-			m := members[i]
-			out = append(out, builtin.DemoNode{
-				Name: m.Name, Door: n.Door, Start: n.Start, Up: m.Status == peer.StatusAlive, Voter: m.Voter, Central: m.Central,
-			})
+	members, err := c.Nodes(ctx, api.Stale())
+	if err != nil {
+		return nil
+	}
+	license, err := c.License(ctx, api.Stale())
+	if err != nil {
+		return nil
+	}
+	route, _ := c.ExplainRoute(ctx, api.RouteQuery{Document: d.document}, "", api.Stale())
+	runs, _ := c.TaskOccurrences(ctx, taskOf(d.document), api.Stale(), api.Page(maxEvents, ""))
+
+	out := &builtin.Demo{Env: d.env, Limited: license.Limited, Nodes: make([]builtin.DemoNode, 0, len(members.Items))}
+	var elected []builtin.DemoEvent
+	var reads sync.WaitGroup // The other nodes are queried together, so that one that hangs does not hide the rest.
+	for _, m := range members.Items {
+		started, found := d.started(m)
+		if !found {
+			continue
+		}
+
+		out.Nodes = append(out.Nodes, builtin.DemoNode{
+			Name: m.Name, Door: started.Door, Start: started.Start, Up: m.Status == peer.StatusAlive, Voter: m.Voter, Central: m.Central,
+			Load: loadOf(route, m.ID),
+		})
+		node := &out.Nodes[len(out.Nodes)-1] // stays valid, because the slice has its final capacity
+		if node.Up {
+			reads.Go(func() { d.readNode(ctx, started, node) })
+		}
+		if node.Up && node.Central {
+			reads.Go(func() { elected = readElection(ctx, c, m) })
 		}
 	}
+	if out.Limited && session != "" {
+		s, err := c.Session(ctx, session, api.Stale())
+		out.Seated = err == nil && s.Seat != nil
+	}
+
+	reads.Wait()
+	out.Events = eventsOf(runs.Items, elected)
 	return out
+}
+
+// readNode adds to node what only that node knows, if it responds.
+func (d describer) readNode(ctx context.Context, started ReadyNode, node *builtin.DemoNode) {
+	c, err := d.connect(started)
+	if err != nil {
+		return
+	}
+	defer c.Close()
+
+	license, err := c.License(ctx, api.Stale())
+	if err != nil {
+		return
+	}
+	setting, err := c.Setting(ctx, "session.idle_timeout", api.Stale())
+	if err != nil {
+		return
+	}
+	node.Replica = replicaOf(license, setting)
+
+	// The demo does not know the process of a node that the user has restarted.
+	if pid := pki.LockHolder(started.DataDir); pid > 0 {
+		node.Kill = fmt.Sprintf("%s %d", killCommand(d.p), pid)
+	}
+}
+
+// readElection returns the election of the central node, or nothing if its log no longer has it. Only the log records the time.
+func readElection(ctx context.Context, c *api.Client, central api.Node) []builtin.DemoEvent {
+	log, err := c.NodeLog(ctx, string(central.ID), api.LogFilter{Search: "scheduler scheduling begins", Lines: 1}, api.Stale())
+	if err != nil || len(log.Lines) == 0 {
+		return nil
+	}
+	return []builtin.DemoEvent{{At: log.Lines[0].At, Node: central.Name}}
+}
+
+// eventsOf merges runs and elections, and returns the newest ones first.
+func eventsOf(runs []api.Occurrence, elections []builtin.DemoEvent) []builtin.DemoEvent {
+	events := slices.Clone(elections)
+	for _, run := range runs {
+		e := builtin.DemoEvent{At: run.Due, State: run.State, Attempt: run.Attempt}
+		if run.Node != nil {
+			e.Node = run.Node.Name
+		}
+		events = append(events, e)
+	}
+
+	slices.SortStableFunc(events, func(a, b builtin.DemoEvent) int { return b.At.Compare(a.At) })
+	return events[:min(len(events), maxEvents)]
+}
+
+// loadOf returns the figures of a node's engine, or nil if it takes no new sessions.
+func loadOf(route api.Route, node peer.ID) *builtin.DemoLoad {
+	for _, e := range route.Engines {
+		if e.Node.ID == node && e.Reason == "" {
+			return &builtin.DemoLoad{Usage: output.Load(e.Usage), Score: e.Score}
+		}
+	}
+	return nil
+}
+
+func replicaOf(license api.License, setting api.Setting) *builtin.DemoReplica {
+	r := &builtin.DemoReplica{License: license.Standing, Setting: setting.Value, IsSet: setting.Source != api.SourceDefault}
+	for _, seats := range license.Seats {
+		if seats.Kind == "session" {
+			r.Seats = seats.Owned
+			r.InUse = seats.Taken - seats.Returning
+			r.Held = seats.Returning
+		}
+	}
+	return r
 }
 
 // killCommand returns the command that kills the process whose ID follows it.

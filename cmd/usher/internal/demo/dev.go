@@ -189,22 +189,26 @@ func (d *DevAgent) Announce(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	variable := ""
-	if !d.isFound {
-		variable = exportCommand(d.p, "USHER_ADDRESS", d.dir.Address(d.name))
-	}
 	var o output.Printer
 	o.Line("\nThe development agent %s is ready, as process %d. Ctrl-C removes it and its data.\n", d.name, os.Getpid())
 	o.Facts(
 		"door", "http://"+d.Config.Door.Listen+"/doc/sales",
 		"cluster port", d.Config.Cluster.Bind,
 		"add an agent", devJoinCommand,
-		"before commands, run", variable,
+		"before commands, run", d.envCommand(),
 		"list the agents", "usher members",
 		"the whole log", "usher node log "+d.name,
 	)
 	_, err = fmt.Fprintln(d.p.Stdout, o.String())
 	return err
+}
+
+// envCommand returns the command that points a terminal at this agent, or "" if commands find it anyway.
+func (d *DevAgent) envCommand() string {
+	if d.isFound {
+		return ""
+	}
+	return exportCommand(d.p, "USHER_ADDRESS", d.dir.Address(d.name))
 }
 
 // awaitVoters waits a while until the cluster has all the voters that it can have. Only then can it do without its first agent.

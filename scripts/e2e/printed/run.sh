@@ -13,6 +13,7 @@
 #   intranet   docs/start/intranet.md, without a CA, and with a fourth machine as the laptop
 #   team       both starting guides in turn with one private root, and then every grant in the guides
 #   readme     README.md
+#   tour       docs/start/tour.md; on its own, it needs no package, machines or Chromium
 #
 # A command runs in a terminal on n1, or where its comment says. The test does only what a reader must: it answers the questions,
 # and provides the applications and the DNS records. In the guides, it sets acme.directory, so that Pebble replaces Let's Encrypt.
@@ -23,6 +24,8 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/debian.sh"
 # shellcheck source=scripts/e2e/printed/dev.sh
 . "$(dirname "$0")/dev.sh"
+# shellcheck source=scripts/e2e/printed/tour.sh
+. "$(dirname "$0")/tour.sh"
 cd "$(dirname "$0")/../../.."
 
 password='correct horse'
@@ -31,7 +34,8 @@ guest() {
   nsenter --target "${init[$1]}" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin HOME=/root TERM=dumb "${@:2}"
 }
 show_logs() {
-  tail -n 20 "$work/screen" && guest 1 journalctl --no-pager -n 20
+  tail -n 20 "$work/screen"
+  [ -z "${init[1]:-}" ] || guest 1 journalctl --no-pager -n 20
   [ ! -e "$work/pager" ] || pages
 }
 booted() { init[$1]=$(ps -o pid= --ppid "$2" | tr -d ' ') && [ "$(cat "/proc/${init[$1]}/comm")" = systemd ]; }
@@ -582,24 +586,35 @@ north_after() {
   [[ $line == *'"region":["North"]'* ]]
 }
 
-# demo follows the README's section "Try it". The tests, which it also names, have their own step.
-demo() {
-  local text command node port other
-  text=$(sed -n '/^## Try it/,/^## Your/p' README.md)
-  command=$(grep -m 1 ' demo ' <<<"$text")
-  TMPDIR=$work setsid bash -c "$command" >"$work/demo.log" 2>&1 &
+# start_demo COMMAND runs the demo until this part ends.
+start_demo() {
+  TMPDIR=$work setsid bash -c "$1" >"$work/demo.log" 2>&1 &
   demo_group=$!
-  expect "$command" retry 900 grep -q '^Ctrl-C' "$work/demo.log"
-  port=$(sed -nE 's,.*<http://127.0.0.1:([0-9]+)/doc/sales>.*,\1,p' <<<"$text")
-  expect "the page loads at port $port" page_at "$port"
-  expect "North is selected" north_after "$port" '{"select":{"region":["North"]}}'
+  expect "the demo starts" retry 900 grep -q '^Ctrl-C' "$work/demo.log"
+}
+
+# survive_kill PORT... selects North at the first of these doors, kills the session's node, and continues at the last door that is left.
+survive_kill() {
+  local node port other
+  rm -f "$work/cookies"
+  expect "the page loads at port $1" page_at "$1"
+  expect "North is selected" north_after "$1" '{"select":{"region":["North"]}}'
   node=$(sed -nE 's/^engine +builtin on (node-.).*/\1/p' "$work/screen")
   sleep 5 # the demo saves sessions every second, and no page shows when it has
-  expect "the page's command kills $node" bash -c "$(grep -oE 'kill -9 [0-9]+' "$work/screen" || echo false)"
+  expect "the page's command kills $node" bash -c "$(grep -m 1 -oE 'kill -9 [0-9]+' "$work/screen" || echo false)"
   port=$(sed -nE "s/^$node +http:[^:]*:([0-9]+) .*/\1/p" "$work/demo.log")
-  other=$(grep -oE '\b18[0-9]{3}\b' <<<"$text" | grep -vxF "$port" | tail -n 1)
+  other=$(printf '%s\n' "$@" | grep -vxF "$port" | tail -n 1)
   expect "the page at port $other says what happened" soon page_shows "$other" "$node is down, and your session has survived."
   expect "North is still selected" north_after "$other" '{}'
+}
+
+# demo follows the README's section "Try it". The tests, which it also names, have their own step.
+demo() {
+  local text ports
+  text=$(sed -n '/^## Try it/,/^## Your/p' README.md)
+  start_demo "$(grep -m 1 ' demo ' <<<"$text")"
+  mapfile -t ports < <(grep -oE '\b18[0-9]{3}\b' <<<"$text")
+  survive_kill "${ports[@]}"
 }
 
 # run_as_ada is like run_command, but it fills in the join token, and leaves a command that ends with & running.
@@ -633,7 +648,7 @@ stop_all() {
   [ -z "${demo_group:-}" ] || kill -TERM -- "-$demo_group" || true
   kill -KILL "${started[@]}" || true # unshare then kills systemd, and with it the namespace
   wait 2>/dev/null || true
-  soon find "$cgroup" -depth -type d -delete 2>/dev/null
+  [ ! -d "$cgroup" ] || soon find "$cgroup" -depth -type d -delete 2>/dev/null
   rm -rf --one-file-system "$work"/n?
 }
 
@@ -644,7 +659,7 @@ inside() {
   unset HTTP_PROXY HTTPS_PROXY ALL_PROXY http_proxy https_proxy all_proxy "${!USHER_@}"
   trap 'stop_all 2>/dev/null' EXIT
   start_network
-  for n in 1 2 3; do start_machine "$n"; done
+  [ "$1" = tour ] || for n in 1 2 3; do start_machine "$n"; done
   "$1"
 }
 
@@ -660,10 +675,8 @@ copy_image() {
   cp -a "$own" "$work/image"
 }
 
-main() {
-  local page
-  work=$(mktemp -d)
-  trap 'rm -rf --one-file-system "$work"' EXIT
+# prepare_machines [PACKAGE] builds what the machines and the reader's browser need.
+prepare_machines() {
   if [ $# -eq 0 ]; then
     scripts/release.sh --target "linux/$(dpkg --print-architecture)" --out "$work" >/dev/null
   else
@@ -672,7 +685,14 @@ main() {
   go build -o "$work/pebble" github.com/letsencrypt/pebble/v2/cmd/pebble
   go build -o "$work/browser" ./scripts/e2e/printed
   copy_image
-  for page in ${PAGES:-guides intranet team readme}; do
+}
+
+main() {
+  local page
+  work=$(mktemp -d)
+  trap 'rm -rf --one-file-system "$work"' EXIT
+  [ "${PAGES:-}" = tour ] || prepare_machines "$@"
+  for page in ${PAGES:-guides intranet team readme tour}; do
     step "$page"
     unshare --net --mount "$self" --inside "$work" "$page"
   done

@@ -18,6 +18,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -51,11 +52,18 @@ const maxBytes = 150 << 10
 func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: pictures USHER DIR")
+	onlyDemo := len(os.Args) == 4 && os.Args[3] == "demo"
+	if len(os.Args) != 3 && !onlyDemo {
+		fmt.Fprintln(os.Stderr, "usage: pictures USHER DIR [demo]")
 		os.Exit(2)
 	}
-	if err := run(ctx, os.Args[1], os.Args[2]); err != nil {
+
+	// The demo's page gets a demo of its own, because the other pictures need a changed one.
+	err := run(ctx, os.Args[1], os.Args[2], (*demonstration).takePage)
+	if err == nil && !onlyDemo {
+		err = run(ctx, os.Args[1], os.Args[2], (*demonstration).takeConsole)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "pictures:", err)
 		os.Exit(1) //nolint:gocritic // nothing is left to cancel
 	}
@@ -72,7 +80,8 @@ type demoNode struct {
 	PID       int
 }
 
-func run(ctx context.Context, usher, dir string) (err error) {
+// run starts a demo, and calls take to save its pictures in dir.
+func run(ctx context.Context, usher, dir string, take func(*demonstration, context.Context, string) error) (err error) {
 	cmd := exec.Command(usher, "demo", "--output", "json") //nolint:gosec // the program that was just built
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
@@ -94,19 +103,24 @@ func run(ctx context.Context, usher, dir string) (err error) {
 	if err := json.Unmarshal(line, &demo); err != nil {
 		return fmt.Errorf("read what the demonstration says: %w", err)
 	}
-	if err := demo.work(ctx); err != nil {
+	return take(&demo, ctx, dir)
+}
+
+// takeConsole saves the pictures of the console and the portal.
+func (d *demonstration) takeConsole(ctx context.Context, dir string) error {
+	if err := d.work(ctx); err != nil {
 		return err
 	}
 	return browser.Do(ctx, func(t browser.T) {
-		p := browser.Start(t).Open(demo.Console)
+		p := browser.Start(t).Open(d.Console)
 		p.Eval("document.querySelector('form button').click()")
 		p.Until("document.querySelector('[data-part=home]')")
 		for _, s := range pictures() {
 			p.Show(s.width, s.height, "light")
 			if strings.HasPrefix(s.page, "/") {
-				p.Visit(demo.Nodes[0].Door + s.page)
+				p.Visit(d.Nodes[0].Door + s.page)
 			} else {
-				p.Visit(demo.Nodes[0].API + "/console/" + s.page)
+				p.Visit(d.Nodes[0].API + "/console/" + s.page)
 			}
 			if s.do != "" {
 				p.Eval("setTimeout(() => " + s.do + ", 0)")
@@ -117,32 +131,59 @@ func run(ctx context.Context, usher, dir string) (err error) {
 				t.Fatalf("take the picture %s: %v", s.name, err)
 			}
 		}
-		if err := demo.failover(p, filepath.Join(dir, "demo.png")); err != nil {
-			t.Fatalf("take the picture demo: %v", err)
-		}
 	})
 }
 
-// failover follows the steps on the demo's page, and saves a picture of the result. It leaves a node dead.
-func (d *demonstration) failover(p *browser.Tab, file string) error {
-	p.Show(1280, 558, "light")
-	p.Visit(d.Nodes[0].Door + "/doc/sales")
-	p.Until("document.body.classList.contains('live')")
-	p.Eval(`document.querySelector('[data-filter="region:North"]').click()`)
-	p.Until("document.querySelector('.narrowed')")
-	command := p.Eval("document.querySelector('#steps code').textContent")
-	i := slices.IndexFunc(d.Nodes, func(n demoNode) bool { return command == fmt.Sprintf(`"kill -9 %d"`, n.PID) })
-	if i < 0 {
-		return fmt.Errorf("the page's command %s kills none of the nodes", command)
-	}
-	p.Visit(d.Nodes[(i+1)%len(d.Nodes)].Door + "/doc/sales")
-	time.Sleep(5 * time.Second) // the demo saves sessions every second, and no page shows when it has
-	if err := syscall.Kill(d.Nodes[i].PID, syscall.SIGKILL); err != nil {
-		return err
-	}
-	p.Until("document.querySelector('#story').textContent.includes('survived')")
-	p.Until("document.querySelector('.way').textContent.includes('central')")
-	return save(p, file)
+// takePage follows the steps on the demo's page up to the kill, and saves a picture of the result.
+func (d *demonstration) takePage(ctx context.Context, dir string) error {
+	return browser.Do(ctx, func(t browser.T) {
+		p := browser.Start(t, "--disable-lcd-text").Open(d.Nodes[0].Door + "/doc/sales") // Colored edges would make the file too large.
+		p.Show(1280, 800, "light")
+		p.Until("document.body.classList.contains('live')")
+		p.Click(`[data-filter="region:North"]`, 1)
+		p.Until("document.querySelector('.narrowed')")
+
+		kill := p.Eval("document.querySelector('#step-kill code').textContent")
+		i := slices.IndexFunc(d.Nodes, func(n demoNode) bool { return kill == fmt.Sprintf(`"kill -9 %d"`, n.PID) })
+		if i < 0 {
+			t.Fatalf("the page's command %s kills none of the nodes", kill)
+		}
+		p.Visit(d.Nodes[(i+1)%len(d.Nodes)].Door + "/doc/sales")
+
+		press := func(button, result string) {
+			selector := "#steps [open] [data-press=" + button + "]"
+			p.Until(fmt.Sprintf("document.querySelector(%q)", selector))
+			p.Click(selector, 1)
+			p.Until(fmt.Sprintf("document.querySelector(%q)", result))
+		}
+		runStep := func(step string) {
+			var command string
+			p.Until("document.querySelector('#step-" + step + "[open] code')")
+			if err := json.Unmarshal([]byte(p.Eval("document.querySelector('#steps [open] code').textContent")), &command); err != nil {
+				t.Fatalf("read the command of the step %s: %v", step, err)
+			}
+			if out, err := exec.CommandContext(ctx, "sh", "-ec", command).CombinedOutput(); err != nil { //nolint:gosec // our own demo's page
+				t.Fatalf("run %s: %v: %s", command, err, out)
+			}
+		}
+
+		press("slow", "#slow")
+		press("users", "#wave-slow")
+		press("users", "#wave-even")
+		runStep("license")
+		press("users", "#wave-seats")
+		p.Until("document.querySelector('#step-kill[open]')")
+		time.Sleep(5 * time.Second) // the demo saves sessions every second, and no page shows when it has
+		runStep("kill")
+		p.Until("document.querySelector('#story').textContent.includes('survived')")
+		p.Until("document.querySelector('#step-setting[open]') && document.querySelector('.way').textContent.includes('central')")
+
+		height, _ := strconv.Atoi(p.Eval("document.documentElement.scrollHeight")) // always a number
+		p.Show(1280, height, "light")
+		if err := save(p, filepath.Join(dir, "demo.png")); err != nil {
+			t.Fatalf("take the picture demo: %v", err)
+		}
+	})
 }
 
 // save writes a compressed screenshot of the tab to file.

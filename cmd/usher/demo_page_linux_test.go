@@ -32,7 +32,7 @@ type demoTab struct {
 
 // With -artifacts, the test keeps screenshots of each step. It logs the spread of the users, which depends on the machine's load.
 func TestDemoPageAgreesWithTheAPIFromStartToEnd(t *testing.T) {
-	testtier.E2E(t, "runs the demo and Chromium for three minutes")
+	testtier.E2E(t, "runs the demo and Chromium for about four minutes")
 	v := openDemoTab(t)
 
 	v.next("select")

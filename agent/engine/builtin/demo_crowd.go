@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"math"
 	"net/http"
 	"net/http/cookiejar"
 	"slices"
@@ -14,7 +15,10 @@ import (
 
 const (
 	slowFor   = time.Minute
-	slowDelay = 500 * time.Millisecond // for each request of a user
+	slowDelay = 300 * time.Millisecond // for each request of a user
+	// fadeFor is how long the page waits after that minute before it offers more users. Placement averages an engine's response times
+	// over about this time, and so keeps avoiding it for a while.
+	fadeFor = 30 * time.Second
 
 	waveUsers   = 36
 	seatUsers   = 8 // more than the sample license has seats
@@ -74,6 +78,7 @@ func (w wave) Percent(node string) int {
 // crowdState is a copy of a crowd's state, for the page.
 type crowdState struct {
 	SlowSeconds int // how much longer this engine is slow
+	FadeSeconds int // that time plus fadeFor
 	Busy        bool
 	Waves       map[string]wave
 }
@@ -82,8 +87,8 @@ func (c *crowd) state() crowdState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	left := max(0, c.slowUntil.Sub(c.now()))
-	out := crowdState{SlowSeconds: int((left + time.Second - 1) / time.Second), Busy: c.busy, Waves: map[string]wave{}}
+	until := func(t time.Time) int { return int(math.Ceil(max(0, t.Sub(c.now())).Seconds())) }
+	out := crowdState{SlowSeconds: until(c.slowUntil), FadeSeconds: until(c.slowUntil.Add(fadeFor)), Busy: c.busy, Waves: map[string]wave{}}
 	for kind, w := range c.waves {
 		copied := *w
 		copied.Got = maps.Clone(w.Got)

@@ -161,7 +161,7 @@ func TestSlowMinuteDelaysOnlyUsersRequests(t *testing.T) {
 		check(slowDelay)
 
 		v.press("slow", http.StatusConflict) // It does not extend the minute.
-		v.sees("slow for another 58 s")
+		v.sees("slow for another 59 s")
 		time.Sleep(time.Until(end))
 		check(0)
 	})
@@ -205,6 +205,8 @@ func TestUsersArriveKeepClickingAndLeave(t *testing.T) {
 		}
 
 		time.Sleep(30 * time.Second)
+		v.sees("You can send more users in 29 s")
+		time.Sleep(29 * time.Second)
 		v.sees("Send new users again")
 		v.press("users", http.StatusNoContent)
 		v.press("slow", http.StatusConflict)

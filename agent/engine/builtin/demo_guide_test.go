@@ -25,7 +25,9 @@ func TestGuideOpensOneStepAfterAnother(t *testing.T) {
 		{"the first wave", func() { r.Crowd.Waves[waveSlow] = wave{Over: true} }, "placement"},
 		{"the second wave", func() { r.Crowd.Waves[waveEven] = wave{Over: true} }, "license"},
 		{"the wave for seats", func() { r.Crowd.Waves[waveSeats] = wave{Over: true} }, "kill"},
-		{"the kill", func() { r = route{Node: "node-c", history: history{MovedFrom: "node-a"}, Demo: threeNodes("node-a", "node-b")} }, "setting"},
+		{"the kill", func() {
+			r = route{Node: "node-c", history: history{MovedFrom: "node-a"}, Demo: threeNodes("node-a", "node-b")}
+		}, "setting"},
 		{"losing the quorum", cluster("node-a node-b", "node-b"), "restart"},
 		{"regaining it", cluster("node-a", "node-b"), "setting"},
 		{"the setting", func() { r.Demo.Nodes[2].Replica.IsSet = true }, "restart"},

@@ -619,14 +619,14 @@ demo() {
 
 # run_as_ada is like run_command, but it fills in the join token, and leaves a command that ends with & running.
 run_as_ada() {
-  local n machines=1 command=${1/=TOKEN/=$token}
-  if [[ $command != *' &'* ]]; then
+  local n machines=1 line=${1/=TOKEN/=$token}
+  if [[ $line != *' &'* ]]; then
     run_command "$@"
     return
   fi
-  [[ $command != *'# on the other'* ]] || machines='2 3'
+  [[ $line != *'# on the other'* ]] || machines='2 3'
   for n in $machines; do
-    guest "$n" "${user[@]}" bash -c "$command" >"$work/n$n.log" 2>&1
+    guest "$n" "${user[@]}" bash -c "$line" >"$work/n$n.log" 2>&1
     expect "n$n\$ $1" soon guest "$n" grep -q 'agent started' /home/ada/usher.log
   done
 }

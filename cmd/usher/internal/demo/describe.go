@@ -122,10 +122,7 @@ func (d describer) describe(ctx context.Context, self ReadyNode, session string)
 			reads.Go(func() { elected = readElection(ctx, c, m) })
 		}
 	}
-	if out.Limited && session != "" {
-		s, err := c.Session(ctx, session, api.Stale())
-		out.Seated = err == nil && s.Seat != nil
-	}
+	out.Seated = out.Limited && session != "" && hasSeat(ctx, c, self.Name, session)
 
 	reads.Wait()
 	out.Events = eventsOf(runs.Items, elected)
@@ -154,6 +151,17 @@ func (d describer) readNode(ctx context.Context, started ReadyNode, node *builti
 	if pid := pki.LockHolder(started.DataDir); pid > 0 {
 		node.Kill = fmt.Sprintf("%s %d", killCommand(d.p), pid)
 	}
+}
+
+// hasSeat reports whether a session on the node has a seat. An engine knows only the beginning of the session's ID.
+func hasSeat(ctx context.Context, c *api.Client, node, prefix string) bool {
+	found, err := c.Sessions(ctx, api.SessionFilter{Node: node}, api.Search(prefix), api.Stale())
+	if err != nil || len(found.Items) != 1 {
+		return false
+	}
+
+	s, err := c.Session(ctx, found.Items[0].ID, api.Stale()) // The list omits seats.
+	return err == nil && s.Seat != nil
 }
 
 // readElection returns the election of the central node, or nothing if its log no longer has it. Only the log records the time.

@@ -37,7 +37,13 @@ func TestDemoPageAgreesWithTheAPIFromStartToEnd(t *testing.T) {
 
 	v.next("select")
 	v.Until("document.body.classList.contains('live')")
+
+	// A step that the visitor opens out of turn stays open while the page changes.
+	v.Click("#step-kill summary", 1)
 	v.Click(`[data-filter="region:North"]`, 1)
+	v.Until("document.querySelector('.done #step-select')")
+	v.next("kill")
+	v.Click("#step-door summary", 1)
 
 	v.next("door")
 	v.Visit(v.nodes[1].Door + "/doc/sales")

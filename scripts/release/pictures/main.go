@@ -17,11 +17,8 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/ushercluster/usher/scripts/kit/browser"
 )
@@ -130,58 +127,6 @@ func (d *demonstration) takeConsole(ctx context.Context, dir string) error {
 			if err := save(p, filepath.Join(dir, s.name+".png")); err != nil {
 				t.Fatalf("take the picture %s: %v", s.name, err)
 			}
-		}
-	})
-}
-
-// takePage follows the steps on the demo's page up to the kill, and saves a picture of the result.
-func (d *demonstration) takePage(ctx context.Context, dir string) error {
-	return browser.Do(ctx, func(t browser.T) {
-		p := browser.Start(t, "--disable-lcd-text").Open(d.Nodes[0].Door + "/doc/sales") // Colored edges would make the file too large.
-		p.Show(1280, 800, "light")
-		p.Until("document.body.classList.contains('live')")
-		p.Click(`[data-filter="region:North"]`, 1)
-		p.Until("document.querySelector('.narrowed')")
-
-		kill := p.Eval("document.querySelector('#step-kill code').textContent")
-		i := slices.IndexFunc(d.Nodes, func(n demoNode) bool { return kill == fmt.Sprintf(`"kill -9 %d"`, n.PID) })
-		if i < 0 {
-			t.Fatalf("the page's command %s kills none of the nodes", kill)
-		}
-		p.Visit(d.Nodes[(i+1)%len(d.Nodes)].Door + "/doc/sales")
-
-		press := func(button, result string) {
-			selector := "#steps [open] [data-press=" + button + "]"
-			p.Until(fmt.Sprintf("document.querySelector(%q)", selector))
-			p.Click(selector, 1)
-			p.Until(fmt.Sprintf("document.querySelector(%q)", result))
-		}
-		runStep := func(step string) {
-			var command string
-			p.Until("document.querySelector('#step-" + step + "[open] code')")
-			if err := json.Unmarshal([]byte(p.Eval("document.querySelector('#steps [open] code').textContent")), &command); err != nil {
-				t.Fatalf("read the command of the step %s: %v", step, err)
-			}
-			if out, err := exec.CommandContext(ctx, "sh", "-ec", command).CombinedOutput(); err != nil { //nolint:gosec // our own demo's page
-				t.Fatalf("run %s: %v: %s", command, err, out)
-			}
-		}
-
-		press("slow", "#slow")
-		press("users", "#wave-slow")
-		press("users", "#wave-even")
-		runStep("license")
-		press("users", "#wave-seats")
-		p.Until("document.querySelector('#step-kill[open]')")
-		time.Sleep(5 * time.Second) // the demo saves sessions every second, and no page shows when it has
-		runStep("kill")
-		p.Until("document.querySelector('#story').textContent.includes('survived')")
-		p.Until("document.querySelector('#step-setting[open]') && document.querySelector('.way').textContent.includes('central')")
-
-		height, _ := strconv.Atoi(p.Eval("document.documentElement.scrollHeight")) // always a number
-		p.Show(1280, height, "light")
-		if err := save(p, filepath.Join(dir, "demo.png")); err != nil {
-			t.Fatalf("take the picture demo: %v", err)
 		}
 	})
 }

@@ -41,7 +41,7 @@
       if (!old || isSame) continue;
       old.replaceWith(next);
       if (next.id === "steps" && chosenStep) next.querySelector(`li:not(.done) > #${chosenStep}`)?.setAttribute("open", "");
-      if (next.id === "story") scrollTo(0, 0); // the news of a failover is at the top
+      if (next.dataset.from !== old.dataset.from) scrollTo(0, 0); // the news of a failover is at the top
     }
     if (focused) document.querySelector(`[data-filter="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
   };

@@ -121,8 +121,10 @@ func (d describer) describe(ctx context.Context, self ReadyNode, session string)
 		if node.Up && node.Central {
 			reads.Go(func() { elected = readElection(ctx, c, m) })
 		}
+		if m.Self && out.Limited && session != "" {
+			reads.Go(func() { out.Seated = hasSeat(ctx, c, m.ID, session) })
+		}
 	}
-	out.Seated = out.Limited && session != "" && hasSeat(ctx, c, self.Name, session)
 
 	reads.Wait()
 	out.Events = eventsOf(runs.Items, elected)
@@ -154,8 +156,8 @@ func (d describer) readNode(ctx context.Context, started ReadyNode, node *builti
 }
 
 // hasSeat reports whether a session on the node has a seat. An engine knows only the beginning of the session's ID.
-func hasSeat(ctx context.Context, c *api.Client, node, prefix string) bool {
-	found, err := c.Sessions(ctx, api.SessionFilter{Node: node}, api.Search(prefix), api.Stale())
+func hasSeat(ctx context.Context, c *api.Client, node peer.ID, prefix string) bool {
+	found, err := c.Sessions(ctx, api.SessionFilter{Node: string(node)}, api.Search(prefix), api.Stale())
 	if err != nil || len(found.Items) != 1 {
 		return false
 	}

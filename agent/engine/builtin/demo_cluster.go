@@ -87,8 +87,3 @@ func (d *Demo) Named(name string) DemoNode {
 	}
 	return DemoNode{}
 }
-
-// Whole reports whether every node is alive and responds. It notices a kill some seconds before gossip does.
-func (d *Demo) Whole() bool {
-	return !slices.ContainsFunc(d.Nodes, func(n DemoNode) bool { return !n.Up || n.Replica == nil })
-}

@@ -34,6 +34,8 @@ func (d *fakeDoors) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	id := strings.TrimPrefix(r.Header.Get("Cookie"), "usher=")
 	switch {
+	case r.Context().Err() != nil:
+		return nil, r.Context().Err()
 	case r.URL.Port() == d.dead:
 		return nil, errors.New("connection refused")
 	case r.Method == http.MethodPost && r.URL.Path == "/usher/leave":

@@ -6,7 +6,7 @@ import "slices"
 // the session's node.
 type checklist struct {
 	Done    []string `json:"done"`    // the steps that have been completed
-	Central string   `json:"central"` // the central node when all nodes last responded
+	Central string   `json:"central"` // the last central node that the visitor has seen
 }
 
 // step is one thing to try. The template has its text.
@@ -34,6 +34,7 @@ func stepsOf(r route, p checklist) []step {
 	hasSpread := r.Crowd.Waves[waveSlow].Over && r.Crowd.Waves[waveEven].Over
 	hasSeats := r.Crowd.Waves[waveSeats].Over || !isOpen && d.Seated
 
+	// A killed node stops responding some seconds before gossip reports it.
 	isCentralLost := p.Central != "" && d.Named(p.Central).Replica == nil
 	hasSuccessor := d.Central() != "" && d.Central() != p.Central
 
@@ -59,7 +60,8 @@ func (p checklist) after(r route) checklist {
 		}
 	}
 
-	if r.Demo.Whole() && r.Demo.Central() != "" {
+	// During an election, the previous central node is kept.
+	if r.Demo.Central() != "" {
 		p.Central = r.Demo.Central()
 	}
 	return p

@@ -33,6 +33,10 @@ func TestGuideOpensOneStepAfterAnother(t *testing.T) {
 		{"the setting", func() { r.Demo.Nodes[2].Replica.IsSet = true }, "restart"},
 		{"the restart", cluster("", "node-b"), "central"},
 		{"a handover", cluster("", "node-a"), "central"},
+		{"killing the central node", func() {
+			r.Demo = threeNodes("", "")
+			r.Demo.Nodes[0].Replica = nil
+		}, "central"},
 		{"an election before gossip has noticed the kill", func() {
 			r.Demo = threeNodes("", "node-c")
 			r.Demo.Nodes[0].Replica = nil

@@ -12,11 +12,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"image"
+	"image/color"
+	"image/draw"
 	"image/png"
+	"maps"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -124,15 +129,15 @@ func (d *demonstration) takeConsole(ctx context.Context, dir string) error {
 			}
 			p.Until(s.until)
 			p.Eval("document.activeElement.blur()")
-			if err := save(p, filepath.Join(dir, s.name+".png")); err != nil {
+			if err := save(p, filepath.Join(dir, s.name+".png"), false); err != nil {
 				t.Fatalf("take the picture %s: %v", s.name, err)
 			}
 		}
 	})
 }
 
-// save writes a compressed screenshot of the tab to file.
-func save(p *browser.Tab, file string) error {
+// save writes a compressed screenshot of the tab to file. fewColors makes that of a long page small enough.
+func save(p *browser.Tab, file string, fewColors bool) error {
 	var shot struct{ Data string }
 	p.Do("Page.captureScreenshot", map[string]any{"format": "png"}, &shot)
 	b, err := base64.StdEncoding.DecodeString(shot.Data)
@@ -143,6 +148,9 @@ func save(p *browser.Tab, file string) error {
 	if err != nil {
 		return err
 	}
+	if fewColors {
+		picture = withPalette(picture)
+	}
 	var small bytes.Buffer
 	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&small, picture); err != nil {
 		return err
@@ -152,4 +160,19 @@ func save(p *browser.Tab, file string) error {
 	}
 	fmt.Printf("%s: %d bytes\n", file, small.Len())
 	return os.WriteFile(file, small.Bytes(), 0o644) //nolint:gosec // the screenshots are public
+}
+
+// withPalette reduces a picture to its 256 most frequent colors. The others occur only at the edges of letters and shapes.
+func withPalette(m image.Image) image.Image {
+	counts := map[color.Color]int{}
+	for y := range m.Bounds().Dy() {
+		for x := range m.Bounds().Dx() {
+			counts[m.At(x, y)]++
+		}
+	}
+
+	colors := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return counts[b] - counts[a] })
+	out := image.NewPaletted(m.Bounds(), colors[:min(len(colors), 256)])
+	draw.Draw(out, m.Bounds(), m, image.Point{}, draw.Src)
+	return out
 }

@@ -24,7 +24,7 @@ type demoPage struct {
 // simulated users are lost with the visitor's node.
 func (d *demonstration) takePage(ctx context.Context, dir string) error {
 	return browser.Do(ctx, func(t browser.T) {
-		p := demoPage{browser.Start(t, "--disable-lcd-text").Open(d.Nodes[0].Door + "/doc/sales"), t} // Colored edges enlarge the file.
+		p := demoPage{browser.Start(t, "--disable-lcd-text").Open(d.Nodes[0].Door + "/doc/sales"), t} // Colored edges need more colors.
 		p.Show(1280, 800, "light")
 		p.Until("document.body.classList.contains('live')")
 		p.Click(`[data-filter="region:North"]`, 1)
@@ -62,7 +62,7 @@ func (d *demonstration) takePage(ctx context.Context, dir string) error {
 		var height int
 		p.read("document.documentElement.scrollHeight", &height)
 		p.Show(1280, height, "light")
-		if err := save(p.Tab, filepath.Join(dir, "demo.png")); err != nil {
+		if err := save(p.Tab, filepath.Join(dir, "demo.png"), true); err != nil {
 			t.Fatalf("take the picture demo: %v", err)
 		}
 	})

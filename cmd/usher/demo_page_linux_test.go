@@ -272,6 +272,16 @@ func (v *demoTab) wave(kind, home string) {
 func (v *demoTab) license() {
 	v.next("license")
 	v.replicas("none | 30m", "")
+
+	// The command would ask for confirmation until gossip has reported that the users have left.
+	v.poll(func() string {
+		for name, c := range v.apis {
+			if s, err := c.Status(v.t.Context()); err != nil || s.Counts.Sessions != 1 {
+				return fmt.Sprintf("%s counts %d sessions (%v), want 1", name, s.Counts.Sessions, err)
+			}
+		}
+		return ""
+	})
 	v.run()
 	v.replicas("valid | 1 of 5 | 0 | 30m", "")
 

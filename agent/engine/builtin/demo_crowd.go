@@ -111,13 +111,11 @@ func (c *crowd) delay(ctx context.Context) {
 	}
 }
 
-// pause waits for d, and reports false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
+// pause waits for d, or until ctx ends.
+func pause(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
-		return true
 	case <-ctx.Done():
-		return false
 	}
 }
 
@@ -127,7 +125,7 @@ var (
 	errNoSeat      = errors.New("your own session has no seat yet")
 )
 
-// slowDown makes the engine slow for a minute, and forgets the waves that an earlier minute is compared by.
+// slowDown makes the engine slow for a minute, and forgets the waves of an earlier slow minute.
 func (c *crowd) slowDown() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

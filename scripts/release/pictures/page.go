@@ -50,11 +50,12 @@ func (d *demonstration) takePage(ctx context.Context, dir string) error {
 			_ = restart.Wait() // fails, because the process was killed
 		})
 
+		time.Sleep(30 * time.Second) // The restarted engine takes that long to get its full share.
 		p.press("slow", "#slow")
-		time.Sleep(20 * time.Second) // The restarted engine takes a while to get its full share.
 		p.press("users", "#wave-slow")
 		p.press("users", "#wave-even")
 		p.await("#step-license[open]")
+		time.Sleep(5 * time.Second) // The command asks for confirmation until gossip has reported that the users have left.
 		p.run(p.command("license"))
 		p.press("users", "#wave-seats")
 		p.await(".done #step-license")

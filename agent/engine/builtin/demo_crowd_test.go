@@ -268,7 +268,8 @@ func TestUsersLeaveWhenTheEngineStops(t *testing.T) {
 		began := time.Now()
 		testkit.OK(t, v.s.Close())
 		if len(doors.arrivals) != 10 || len(doors.open) > 0 || time.Since(began) > 0 {
-			t.Errorf("%d users arrived and %d remain after %s, want 10, and none at once", len(doors.arrivals), len(doors.open), time.Since(began))
+			t.Errorf("%d users arrived and %d remain after %s, want 10, and none at once",
+				len(doors.arrivals), len(doors.open), time.Since(began))
 		}
 	})
 }

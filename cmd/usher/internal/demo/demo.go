@@ -288,7 +288,8 @@ func (s demoState) ready() bool { return s.Ready != nil && len(s.Ready.Nodes) > 
 const stateName = "demo.json"
 
 func (d *demo) writeState(ready *Ready) error {
-	text, err := json.Marshal(demoState{PID: os.Getpid(), PortBase: d.base, Began: d.began, Document: d.task, Env: d.envCommand(), Ready: ready})
+	state := demoState{PID: os.Getpid(), PortBase: d.base, Began: d.began, Document: d.task, Env: d.envCommand(), Ready: ready}
+	text, err := json.Marshal(state)
 	if err != nil {
 		return fmt.Errorf("write demo state: %w", err)
 	}

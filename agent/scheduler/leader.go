@@ -66,7 +66,7 @@ func newLeader(s *Scheduler, term uint64) *leader {
 }
 
 func (l *leader) run(ctx context.Context) error {
-	l.log.Info().Uint64(logs.Term, l.term).Msg("scheduling begins")
+	l.log.Info().Uint64(logs.Term, l.term).Msg("scheduling begins") // The demo's page finds elections by this message.
 	defer l.log.Info().Uint64(logs.Term, l.term).Msg("scheduling ends")
 	defer l.metrics.broken.Set(0)
 	defer l.sending.Wait()

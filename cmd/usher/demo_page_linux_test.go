@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -30,7 +31,8 @@ type demoTab struct {
 	shots int
 }
 
-// With -artifacts, the test keeps screenshots of each step. It logs the spread of the users, which depends on the machine's load.
+// With -artifacts, the test keeps screenshots of each step. How fast the spread of users evens out depends on the machine's
+// load, so that is only logged.
 func TestDemoPageAgreesWithTheAPIFromStartToEnd(t *testing.T) {
 	testtier.E2E(t, "runs the demo and Chromium for about four minutes")
 	v := openDemoTab(t)
@@ -53,7 +55,7 @@ func TestDemoPageAgreesWithTheAPIFromStartToEnd(t *testing.T) {
 	v.license()
 
 	v.next("kill")
-	wasCentral := v.central(home) == home
+	saved := v.session().State.Bytes
 	v.kill(home)
 	v.Until(fmt.Sprintf("document.querySelector('#story').textContent.includes('%s is down, and your session has survived')", home))
 	v.Until("document.querySelector('[data-filter=\"region:North\"][aria-current]')")
@@ -63,13 +65,12 @@ func TestDemoPageAgreesWithTheAPIFromStartToEnd(t *testing.T) {
 	v.replicas("valid | 1 of 5 | 4 | 25m", home)
 	v.restart()
 
-	if !wasCentral {
-		v.next("central")
-		central := v.central(home)
-		v.kill(central)
-		v.replicas("valid | 1 of 5 | 4 | 25m", central)
-		v.restart()
-	}
+	v.next("central")
+	v.awaitSaved(saved + len(`,"kill","setting","restart"`))
+	central := v.central(home)
+	v.kill(central)
+	v.replicas("valid | 1 of 5 | 4 | 25m", central)
+	v.restart()
 	v.schedule()
 
 	v.next("operate")
@@ -138,7 +139,10 @@ func (v *demoTab) shows(selector string, want func() []string) {
 func (v *demoTab) next(step string) {
 	v.t.Helper()
 	v.Until(fmt.Sprintf("[...document.querySelectorAll('#steps [open]')].map(e => e.id).join() === 'step-%s'", step))
-	if faults := v.Faults(); faults != "" {
+
+	// The way of the request comes before the document's title on purpose.
+	expected := regexp.MustCompile(`\d+ px, \w+: h2 "The way of your request": a heading of level 2 follows one of level 0\n?`)
+	if faults := expected.ReplaceAllString(v.Faults(), ""); faults != "" {
 		v.t.Errorf("at the step %s: %s", step, faults)
 	}
 
@@ -246,7 +250,7 @@ func (v *demoTab) wave(kind, home string) {
 			shown = append(shown, strings.Join(slices.Delete(strings.Split(row, " | "), 1, 2), " | "))
 		}
 
-		if !slices.Contains(v.texts("#wave-"+kind+" > small"), "0 of 36 changed engines. They have left.") {
+		if !slices.Contains(v.texts("#wave-"+kind+" > small"), "0 of 36 users moved to another engine. They have left.") {
 			return "the users have not all stayed on their engines and then left"
 		}
 		return ""
@@ -261,6 +265,10 @@ func (v *demoTab) wave(kind, home string) {
 	for i, n := range v.nodes {
 		if want := fmt.Sprintf("%s | %d | ", n.Name, got[n.Name]); !strings.HasPrefix(table[i], want) {
 			v.t.Errorf("the %s wave has the row %q, want %q", kind, table[i], want)
+		}
+		// Even with all cores busy, the slow engine has got at most 3 users, and each other at least 14.
+		if kind == "slow" && n.Name != home && 2*got[home] >= got[n.Name] {
+			v.t.Errorf("the slow engine got %d users, want less than half of the %d on %s", got[home], got[n.Name], n.Name)
 		}
 		// The figures keep changing, and the page and the test read them at different moments.
 		if !slices.ContainsFunc(shown, func(row string) bool { return strings.HasPrefix(row, n.Name) && reported[row] }) {
@@ -299,11 +307,16 @@ func (v *demoTab) license() {
 		return []string{fmt.Sprintf("Of 8 other users, 4 got a seat, and %d were refused. They have left.", refused)}
 	})
 	v.replicas("valid | 1 of 5 | 4 | 30m", "")
+	v.awaitSaved(saved + len(`,"license"`))
+}
 
-	// The test is faster than a person, and must not kill the node before this step has been saved as done.
+// awaitSaved waits until the session's saved state has grown to that size. The test is faster than a person, and must not kill a node
+// before the completed steps have been saved.
+func (v *demoTab) awaitSaved(bytes int) {
+	v.t.Helper()
 	v.poll(func() string {
-		if v.session().State.Bytes == saved {
-			return "the session's saved state has not grown"
+		if state := v.session().State; state.Bytes < bytes || state.Keeper == "" {
+			return fmt.Sprintf("the session's state is %+v, want %d bytes on a second node", state, bytes)
 		}
 		return ""
 	})
@@ -352,12 +365,6 @@ func (v *demoTab) replica(node string) string {
 // kill runs the open step's command, which must kill the node. If that was the visitor's door, it takes the first that the page offers.
 func (v *demoTab) kill(node string) {
 	v.t.Helper()
-	v.poll(func() string {
-		if state := v.session().State; state == nil || state.Keeper == "" {
-			return "the session has no copy on a second node"
-		}
-		return ""
-	})
 	door := v.texts("#facts dd")[0]
 
 	v.run()

@@ -25,14 +25,9 @@ type DemoNode struct {
 	Door               string // the URL of its door, without a path
 	Start, Kill        string // the commands that restart and kill it; Kill is "" unless it responds
 	Up, Voter, Central bool
-	Load               *DemoLoad    // nil if its engine takes no new sessions
+	Load               string       // of its engine, as in "62% (requests)"; "" if that takes no new sessions
+	Score              int64        // by which a door chooses an engine; lower is better
 	Replica            *DemoReplica // nil if it does not respond
-}
-
-// DemoLoad holds the figures by which a door chooses an engine.
-type DemoLoad struct {
-	Usage string // as in "62% (requests)"
-	Score int64  // lower is better
 }
 
 // DemoReplica is what one node has in its own copy of the replicated state.

@@ -119,11 +119,7 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-var (
-	errAlreadySlow = errors.New("the engine is already slow")
-	errCrowdBusy   = errors.New("the previous users have not left yet")
-	errNoSeat      = errors.New("your own session has no seat yet")
-)
+var errCrowdBusy = errors.New("the previous users have not left yet")
 
 // slowDown makes the engine slow for a minute, and forgets the waves of an earlier slow minute.
 func (c *crowd) slowDown() error {
@@ -131,7 +127,7 @@ func (c *crowd) slowDown() error {
 	defer c.mu.Unlock()
 
 	if c.now().Before(c.slowUntil) {
-		return errAlreadySlow
+		return errors.New("the engine is already slow")
 	}
 	if c.busy {
 		return errCrowdBusy
@@ -153,7 +149,7 @@ func (c *crowd) begin(d *Demo) (*wave, error) {
 	}
 	// If others took the last seat, the visitor's session could not move after a kill.
 	if d.Limited && !d.Seated {
-		return nil, errNoSeat
+		return nil, errors.New("your own session has no seat yet")
 	}
 
 	w := &wave{Users: waveUsers, Got: map[string]int{}}
@@ -246,9 +242,6 @@ func (u *user) request(ctx context.Context, method, path string) (status int, no
 
 // leave ends the user's session at the first door that responds. If none does, the session ends by its idle timeout.
 func (u *user) leave(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, userTimeout)
-	defer cancel()
-
 	for range u.doors {
 		if status, _ := u.request(ctx, http.MethodPost, "/usher/leave"); status == http.StatusSeeOther {
 			return

@@ -189,7 +189,8 @@ func TestUsersArriveKeepClickingAndLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		doors := &fakeDoors{}
 		v := newDemoVisitor(t, doors)
-		v.demo.Nodes[1].Load = &DemoLoad{Usage: "61% (requests)", Score: 4711}
+		v.demo.Nodes[1].Load = "61% (requests)"
+		v.demo.Nodes[1].Score = 4711
 		v.press("slow", http.StatusNoContent)
 		v.press("users", http.StatusNoContent)
 		v.press("users", http.StatusConflict)
@@ -198,7 +199,7 @@ func TestUsersArriveKeepClickingAndLeave(t *testing.T) {
 		synctest.Wait()
 		v.s.o.Demo = func(context.Context, string) *Demo { return threeNodes("", "node-b") } // The wave keeps its own figures.
 		v.sees("while node-a was slow", `node-b</td><td class="number">9<`, `width="33%"`, "61% (requests)", "4711",
-			`node-c</td><td class="number">27<`, "0 of 36 changed engines. They have left.", "Wait until the slow minute is over")
+			`node-c</td><td class="number">27<`, "0 of 36 users moved to another engine. They have left.", "Wait until the slow minute is over")
 
 		span := doors.arrivals[len(doors.arrivals)-1].Sub(doors.arrivals[0]).Round(time.Second)
 		if span != 19*time.Second || doors.clicks < 10*waveUsers || len(doors.open) > 0 {
@@ -223,8 +224,8 @@ func TestPageReportsWhatHappensToUsers(t *testing.T) {
 		limited bool
 		want    string
 	}{
-		"sessions that move": {doors: &fakeDoors{moves: true}, want: "36 of 36 changed engines"},
-		"a dead door":        {doors: &fakeDoors{dead: "2"}, want: "0 of 36 changed engines. They have left."},
+		"sessions that move": {doors: &fakeDoors{moves: true}, want: "36 of 36 users moved to another engine"},
+		"a dead door":        {doors: &fakeDoors{dead: "2"}, want: "0 of 36 users moved to another engine. They have left."},
 		"too few seats":      {doors: &fakeDoors{seats: 3}, limited: true, want: "Of 8 other users, 3 got a seat, and <b>5 were refused"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -271,5 +272,38 @@ func TestUsersLeaveWhenTheEngineStops(t *testing.T) {
 			t.Errorf("%d users arrived and %d remain after %s, want 10, and none at once",
 				len(doors.arrivals), len(doors.open), time.Since(began))
 		}
+	})
+}
+
+func TestPageOffersNoKillThatWouldCostTheSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newDemoVisitor(t, &fakeDoors{})
+		check := func(when string, want int) {
+			t.Helper()
+			if got := strings.Count(get(v.s, "/doc/people?part=route", "Cookie", v.cookie).Body.String(), "kill -9"); got != want {
+				t.Errorf("%s, the page has %d commands that kill a node, want %d", when, got, want)
+			}
+		}
+
+		v.demo.Limited = true
+		check("without a seat", 0)
+		v.demo.Seated = true
+		check("with a seat", 2)
+		v.press("users", http.StatusNoContent)
+		check("during a wave", 0)
+	})
+}
+
+func TestPageOffersUsersOnlyIfTheyAllArriveInTheSlowMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newDemoVisitor(t, &fakeDoors{})
+		v.press("slow", http.StatusNoContent)
+
+		time.Sleep(40 * time.Second)
+		v.sees("Send new users")
+		time.Sleep(time.Second)
+		v.sees("Wait until the slow minute is over")
+		time.Sleep(19 * time.Second)
+		v.sees("Make node-a slow")
 	})
 }

@@ -34,8 +34,9 @@ func stepsOf(r route, p checklist) []step {
 	hasSpread := r.Crowd.Waves[waveSlow].Over && r.Crowd.Waves[waveEven].Over
 	hasSeats := r.Crowd.Waves[waveSeats].Over || !isOpen && d.Seated
 
-	// A killed node stops responding some seconds before gossip reports it.
-	isCentralLost := p.Central != "" && d.Named(p.Central).Replica == nil
+	// A killed node stops responding some seconds before gossip reports it. The first kill may hit the central node by chance. That is
+	// ignored, so that every visitor is led to the schedule.
+	isCentralLost := slices.Contains(p.Done, "restart") && d.Named(p.Central).Replica == nil
 	hasSuccessor := d.Central() != "" && d.Central() != p.Central
 
 	return []step{
@@ -46,7 +47,7 @@ func stepsOf(r route, p checklist) []step {
 		{"license", hasSeats, true},
 		{"kill", hasMoved, hasPeers},
 		{"setting", own != nil && own.IsSet, true},
-		{"restart", hasMoved, hasPeers},
+		{"restart", d.Named(r.MovedFrom).Replica != nil, hasPeers},
 		{"central", isCentralLost && hasSuccessor, len(d.Voters()) > 2},
 		{"operate", false, true},
 	}
@@ -89,6 +90,19 @@ func guideFor(r route, p checklist) guide {
 		}
 	}
 	return g
+}
+
+// KillObstacle returns what the visitor must do before the page offers to kill a node, or "".
+func (r route) KillObstacle() string {
+	switch {
+	case len(r.Demo.Down()) > 0:
+		return "First restart the node that is down."
+	case r.Crowd.Busy: // They would die with this node, and their abandoned sessions would take the license's seats.
+		return "Wait until the simulated users have left."
+	case r.Demo.Limited && !r.Demo.Seated:
+		return "Your session has no seat, so it could not move. Wait for one, or remove the license."
+	}
+	return ""
 }
 
 // advance records what the visitor has seen in r, and returns the checklist.

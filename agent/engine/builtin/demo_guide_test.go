@@ -9,7 +9,7 @@ import (
 )
 
 func TestGuideOpensOneStepAfterAnother(t *testing.T) {
-	r := route{Node: "node-a", Demo: threeNodes("", "node-b"), Crowd: crowdState{Waves: map[string]wave{}}}
+	r := route{Node: "node-a", Demo: threeNodes("", "node-a"), Crowd: crowdState{Waves: map[string]wave{}}}
 	cluster := func(down, central string) func() { return func() { r.Demo = threeNodes(down, central) } }
 
 	var seen checklist
@@ -25,7 +25,7 @@ func TestGuideOpensOneStepAfterAnother(t *testing.T) {
 		{"the first wave", func() { r.Crowd.Waves[waveSlow] = wave{Over: true} }, "placement"},
 		{"the second wave", func() { r.Crowd.Waves[waveEven] = wave{Over: true} }, "license"},
 		{"the wave for seats", func() { r.Crowd.Waves[waveSeats] = wave{Over: true} }, "kill"},
-		{"the kill", func() {
+		{"killing the node, which is also central", func() {
 			r = route{Node: "node-c", history: history{MovedFrom: "node-a"}, Demo: threeNodes("node-a", "node-b")}
 		}, "setting"},
 		{"losing the quorum", cluster("node-a node-b", "node-b"), "restart"},

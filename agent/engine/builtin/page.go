@@ -243,7 +243,7 @@ func (s *Server) newPageFrame(w http.ResponseWriter, r *http.Request, key string
 
 	// A request is load until its response begins. The demo's page reads the whole cluster every second, and that wait must not keep
 	// new users away from this engine.
-	if r.URL.Query().Get("part") == "route" {
+	if s.o.Demo != nil && r.URL.Query().Get("part") == "route" {
 		_ = http.NewResponseController(w).Flush() // A broken connection also fails the write that follows.
 	}
 

@@ -112,9 +112,9 @@ func (d describer) describe(ctx context.Context, self ReadyNode, session string)
 
 		out.Nodes = append(out.Nodes, builtin.DemoNode{
 			Name: m.Name, Door: started.Door, Start: started.Start, Up: m.Status == peer.StatusAlive, Voter: m.Voter, Central: m.Central,
-			Load: loadOf(route, m.ID),
 		})
 		node := &out.Nodes[len(out.Nodes)-1] // stays valid, because the slice has its final capacity
+		node.Load, node.Score = loadOf(route, m.ID)
 		if node.Up {
 			reads.Go(func() { d.readNode(ctx, started, node) })
 		}
@@ -190,14 +190,14 @@ func eventsOf(runs []api.Occurrence, elections []builtin.DemoEvent) []builtin.De
 	return events[:min(len(events), maxEvents)]
 }
 
-// loadOf returns the figures of a node's engine, or nil if it takes no new sessions.
-func loadOf(route api.Route, node peer.ID) *builtin.DemoLoad {
+// loadOf returns the load and score of a node's engine, or zero values if it takes no new sessions.
+func loadOf(route api.Route, node peer.ID) (load string, score int64) {
 	for _, e := range route.Engines {
 		if e.Node.ID == node && e.Reason == "" {
-			return &builtin.DemoLoad{Usage: output.Load(e.Usage), Score: e.Score}
+			return output.Load(e.Usage), e.Score
 		}
 	}
-	return nil
+	return "", 0
 }
 
 func replicaOf(license api.License, setting api.Setting) *builtin.DemoReplica {

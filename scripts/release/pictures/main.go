@@ -12,7 +12,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"image"
+	"image/color"
+	"image/draw"
 	"image/png"
+	"maps"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -20,7 +24,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/ushercluster/usher/scripts/kit/browser"
 )
@@ -51,11 +54,18 @@ const maxBytes = 150 << 10
 func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: pictures USHER DIR")
+	onlyDemo := len(os.Args) == 4 && os.Args[3] == "demo"
+	if len(os.Args) != 3 && !onlyDemo {
+		fmt.Fprintln(os.Stderr, "usage: pictures USHER DIR [demo]")
 		os.Exit(2)
 	}
-	if err := run(ctx, os.Args[1], os.Args[2]); err != nil {
+
+	// The demo's page gets a demo of its own, because the other pictures need a changed one.
+	err := run(ctx, os.Args[1], os.Args[2], (*demonstration).takePage)
+	if err == nil && !onlyDemo {
+		err = run(ctx, os.Args[1], os.Args[2], (*demonstration).takeConsole)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "pictures:", err)
 		os.Exit(1) //nolint:gocritic // nothing is left to cancel
 	}
@@ -72,7 +82,8 @@ type demoNode struct {
 	PID       int
 }
 
-func run(ctx context.Context, usher, dir string) (err error) {
+// run starts a demo, and calls take to save its pictures in dir.
+func run(ctx context.Context, usher, dir string, take func(*demonstration, context.Context, string) error) (err error) {
 	cmd := exec.Command(usher, "demo", "--output", "json") //nolint:gosec // the program that was just built
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
@@ -94,59 +105,39 @@ func run(ctx context.Context, usher, dir string) (err error) {
 	if err := json.Unmarshal(line, &demo); err != nil {
 		return fmt.Errorf("read what the demonstration says: %w", err)
 	}
-	if err := demo.work(ctx); err != nil {
+	return take(&demo, ctx, dir)
+}
+
+// takeConsole saves the pictures of the console and the portal.
+func (d *demonstration) takeConsole(ctx context.Context, dir string) error {
+	if err := d.work(ctx); err != nil {
 		return err
 	}
 	return browser.Do(ctx, func(t browser.T) {
-		p := browser.Start(t).Open(demo.Console)
+		p := browser.Start(t).Open(d.Console)
 		p.Eval("document.querySelector('form button').click()")
 		p.Until("document.querySelector('[data-part=home]')")
 		for _, s := range pictures() {
 			p.Show(s.width, s.height, "light")
 			if strings.HasPrefix(s.page, "/") {
-				p.Visit(demo.Nodes[0].Door + s.page)
+				p.Visit(d.Nodes[0].Door + s.page)
 			} else {
-				p.Visit(demo.Nodes[0].API + "/console/" + s.page)
+				p.Visit(d.Nodes[0].API + "/console/" + s.page)
 			}
 			if s.do != "" {
 				p.Eval("setTimeout(() => " + s.do + ", 0)")
 			}
 			p.Until(s.until)
 			p.Eval("document.activeElement.blur()")
-			if err := save(p, filepath.Join(dir, s.name+".png")); err != nil {
+			if err := save(p, filepath.Join(dir, s.name+".png"), false); err != nil {
 				t.Fatalf("take the picture %s: %v", s.name, err)
 			}
-		}
-		if err := demo.failover(p, filepath.Join(dir, "demo.png")); err != nil {
-			t.Fatalf("take the picture demo: %v", err)
 		}
 	})
 }
 
-// failover follows the steps on the demo's page, and saves a picture of the result. It leaves a node dead.
-func (d *demonstration) failover(p *browser.Tab, file string) error {
-	p.Show(1280, 558, "light")
-	p.Visit(d.Nodes[0].Door + "/doc/sales")
-	p.Until("document.body.classList.contains('live')")
-	p.Eval(`document.querySelector('[data-filter="region:North"]').click()`)
-	p.Until("document.querySelector('.narrowed')")
-	command := p.Eval("document.querySelector('#steps code').textContent")
-	i := slices.IndexFunc(d.Nodes, func(n demoNode) bool { return command == fmt.Sprintf(`"kill -9 %d"`, n.PID) })
-	if i < 0 {
-		return fmt.Errorf("the page's command %s kills none of the nodes", command)
-	}
-	p.Visit(d.Nodes[(i+1)%len(d.Nodes)].Door + "/doc/sales")
-	time.Sleep(5 * time.Second) // the demo saves sessions every second, and no page shows when it has
-	if err := syscall.Kill(d.Nodes[i].PID, syscall.SIGKILL); err != nil {
-		return err
-	}
-	p.Until("document.querySelector('#story').textContent.includes('survived')")
-	p.Until("document.querySelector('.way').textContent.includes('central')")
-	return save(p, file)
-}
-
-// save writes a compressed screenshot of the tab to file.
-func save(p *browser.Tab, file string) error {
+// save writes a compressed screenshot of the tab to file. fewColors makes that of a long page small enough.
+func save(p *browser.Tab, file string, fewColors bool) error {
 	var shot struct{ Data string }
 	p.Do("Page.captureScreenshot", map[string]any{"format": "png"}, &shot)
 	b, err := base64.StdEncoding.DecodeString(shot.Data)
@@ -157,6 +148,9 @@ func save(p *browser.Tab, file string) error {
 	if err != nil {
 		return err
 	}
+	if fewColors {
+		picture = withPalette(picture)
+	}
 	var small bytes.Buffer
 	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&small, picture); err != nil {
 		return err
@@ -166,4 +160,19 @@ func save(p *browser.Tab, file string) error {
 	}
 	fmt.Printf("%s: %d bytes\n", file, small.Len())
 	return os.WriteFile(file, small.Bytes(), 0o644) //nolint:gosec // the screenshots are public
+}
+
+// withPalette reduces a picture to its 256 most frequent colors. The others occur only at the edges of letters and shapes.
+func withPalette(m image.Image) image.Image {
+	counts := map[color.Color]int{}
+	for y := range m.Bounds().Dy() {
+		for x := range m.Bounds().Dx() {
+			counts[m.At(x, y)]++
+		}
+	}
+
+	colors := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return counts[b] - counts[a] })
+	out := image.NewPaletted(m.Bounds(), colors[:min(len(colors), 256)])
+	draw.Draw(out, m.Bounds(), m, image.Point{}, draw.Src)
+	return out
 }

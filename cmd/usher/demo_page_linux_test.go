@@ -140,8 +140,8 @@ func (v *demoTab) next(step string) {
 	v.t.Helper()
 	v.Until(fmt.Sprintf("[...document.querySelectorAll('#steps [open]')].map(e => e.id).join() === 'step-%s'", step))
 
-	// The way of the request comes before the document's title on purpose.
-	expected := regexp.MustCompile(`\d+ px, \w+: h2 "The way of your request": a heading of level 2 follows one of level 0\n?`)
+	// The news and the way of the request come before the document's title on purpose.
+	expected := regexp.MustCompile(`\d+ px, \w+: h2 "[^"]*": a heading of level 2 follows one of level 0\n?`)
 	if faults := expected.ReplaceAllString(v.Faults(), ""); faults != "" {
 		v.t.Errorf("at the step %s: %s", step, faults)
 	}

@@ -19,7 +19,7 @@ deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
 systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, apps with data, and an importer
 pages         all  open pages in Chromium survive lost connections, lost agents and an upgrade, and get fresh data, on three machines
 balancer      all  what users lose when nodes and servers fail, behind two nodes and behind two HAProxys
-printed       all  the commands of the README and of the guides, as printed, on three machines and a laptop
+printed       all  the commands of the README, the tour and the guides, as printed, on three machines and a laptop
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
 ansible       all  the example playbook over SSH: a new cluster, a second run, and new and reinstalled machines
 containers    all  the image forms a cluster; backup and recovery with Docker Compose on Podman
@@ -124,7 +124,7 @@ step_lint() {
   fi
   for script in scripts/*.sh scripts/*/*.sh scripts/*/*/*.sh .ci/run; do bash -n "$script"; done
   with shellcheck shellcheck -x scripts/*.sh scripts/*/*.sh scripts/e2e/*/run.sh scripts/e2e/wine/cluster.sh \
-    scripts/e2e/containers/compose.sh scripts/e2e/printed/dev.sh scripts/release/*/*.sh .ci/run
+    scripts/e2e/containers/compose.sh scripts/e2e/printed/{dev,tour}.sh scripts/release/*/*.sh .ci/run
 }
 
 step_vet() {

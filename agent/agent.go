@@ -17,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/archive"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/member"
+	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/cluster/restart"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/door/peers"
@@ -71,6 +72,8 @@ type Options struct {
 	DiskDelay func()
 	// LogBudget sets consensus.Config.LogBudget. It is for lab experiments.
 	LogBudget int64
+	// DatagramsFrom replaces membership.DatagramsFrom, so that tests need fewer nodes. It must be at least ten.
+	DatagramsFrom int
 }
 
 func (o *Options) defaults() {
@@ -82,6 +85,9 @@ func (o *Options) defaults() {
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.DatagramsFrom == 0 {
+		o.DatagramsFrom = membership.DatagramsFrom
 	}
 	if o.Machine == nil {
 		o.Machine = systemLoad

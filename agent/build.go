@@ -90,6 +90,7 @@ func (a *Agent) openGossip(r *running) (err error) {
 		Joining:   a.joining,
 		StateWait: a.stateWait,
 		Log:       logs.For(n.Log, "gossip"), Registerer: a.registry,
+		Datagrams: a.datagrams(), WantsDatagrams: a.wantsDatagrams, StoredAddress: func(id peer.ID) string { return a.rowOf(id).Addr },
 	})
 	if err != nil {
 		return fmt.Errorf("open gossip: %w", err)
@@ -99,6 +100,32 @@ func (a *Agent) openGossip(r *running) (err error) {
 	registerGauges(a.registry, n, r.gossip)
 	reportLogDrops(a.registry, n, a.opts.LogDrops)
 	return nil
+}
+
+// datagrams returns membership.Config.Datagrams.
+func (a *Agent) datagrams() membership.Datagrams {
+	if a.cfg.Cluster.TCPOnly {
+		return nil
+	}
+	return a.port.Datagrams(transport.DatagramConfig{
+		Self: a.node.Self, Boot: a.guard.Boot.Number, Cluster: a.own.Identity.Cluster, Agree: a.own.SealKey.Agree,
+		KeyOf: func(id peer.ID) []byte { return a.rowOf(id).SealKey },
+	})
+}
+
+// rowOf returns a node's row, which is empty if the cluster has no such node.
+func (a *Agent) rowOf(id peer.ID) *fsm.Node {
+	if row := a.node.View().Node(id); row != nil {
+		return row
+	}
+	return &fsm.Node{}
+}
+
+// wantsDatagrams implements membership.Config.WantsDatagrams. Without its own row, a node has only a part of the cluster's history.
+func (a *Agent) wantsDatagrams() bool {
+	v := a.node.View()
+	nodes := len(v.Nodes())
+	return v.Node(a.node.Self) != nil && nodes >= a.opts.DatagramsFrom && consensus.Large(v, nodes)
 }
 
 // joining implements membership.Config.Joining.
@@ -219,7 +246,7 @@ func (a *Agent) buildAdmin(r *running) {
 		Node: n, Config: a.Config, Identity: a.certificate.Current, Network: o.Network, Advertise: a.advertise,
 		Cluster: r.backend.addrs.Cluster, SavesLibraries: cfg.SnapshotDir != "", DiskUsage: o.DiskUsage,
 		Door: r.backend.addrs.Door, Store: r.store, Engines: a.engines.All, Nodes: a.nodes, Calls: a.calls, License: licenseFacts,
-		Edges: r.door.Edges(),
+		Edges: r.door.Edges(), Ways: r.gossip.Ways,
 	})
 	r.examiner = exam
 	a.registry.MustRegister(exam.Gauges()...)

@@ -29,7 +29,7 @@ Usage:
   bench.sh scale [--nodes N,N|none] [--simulated N,N|none] [--settle DURATION] [--time DURATION]
       CPU time, memory, connections and traffic of the central node and the others in idle clusters of 3, 10 and 30
       agents, and of 100 nodes in fake time. Needs ss; --simulated 300 needs more than 10 GB of memory
-  bench.sh scale [--together N] [--trials N] [--group N] [--consul PATH]
+  bench.sh scale [--together N] [--trials N] [--group N] [--consul PATH] [--against BINARY]
       also how fast 60 agents that start together form a cluster, and recover from a restart of all, beside Consul if
       it is installed; ten minutes. --together 0 skips this, and --group starts them in groups of that size
   bench.sh failover [--kills N] [--moves N] [--nodes N,N] [--only losses|stalls] [--consul PATH]

@@ -59,6 +59,7 @@ spec:
             - {name: door, containerPort: 8080}
             - {name: https, containerPort: 8443} # door.https_port; closed until an application has --https
             - {name: cluster, containerPort: 14747}
+            - {name: gossip, containerPort: 14747, protocol: UDP} # optional, and used only from 32 nodes
           startupProbe: # stops a rollout at the first pod whose own engine does not work
             httpGet: {path: "/usher/status?local", port: door}
             periodSeconds: 2

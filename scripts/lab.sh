@@ -20,6 +20,7 @@ Usage:
   lab.sh sessions [--sessions N] [--every DURATION] [--stretch DURATION] [--losses A,B] [flags]
   lab.sh rolling [--install] [--users N] [--nodes N] [--from BINARY]
   lab.sh overload [--nodes N] [--runs N] [--patience DURATION] [--only join|restart] [--cores N]
+  lab.sh datagrams [--from BINARY]
 
 SIZE is smoke (one cluster, under a minute), nightly (about an hour) or release (hours). An interrupted release
 series resumes where it stopped, unless one of the next six flags is given.
@@ -69,6 +70,9 @@ The others need no root; their agents are on loopback:
              After starting together, they must be healthy within 15 s and 100 handshakes per agent. --only join ends
              after the joining, and --only restart adds just that start. --cores, such as 0.5, limits all agents
              together and needs root; the only goal is then two minutes for each step, and none below one core
+  datagrams  nftables drops the UDP of 34 agents, and lets it pass again: gossip must change its way both times, and
+             list no node as failed. Three minutes, in its own network namespace. With --from, the agents begin as
+             that older binary, and return to it
 
 A failed run leaves its logs, history and check results in out/lab/SEED, and prints the command that repeats it. Working
 files go under TMPDIR, which must be on a disk. Set USHER_BINARY to test an existing binary, built with the tag lab,
@@ -80,7 +84,7 @@ TEXT
 }
 
 main() {
-  local name=smoke with=() libraries='' found='' binary='' tree=''
+  local name=smoke with=() enter=() libraries='' found='' binary='' tree=''
   case " $* " in *" -h "* | *" --help "*) help && return ;; esac
   [ "$(uname -s)" = Linux ] || { printf 'SKIPPED: the laboratory needs Linux\n' && return; }
   case ${1:-} in
@@ -104,11 +108,16 @@ main() {
     fi
     if [ "${1:-}" = --install ]; then shift; fi
   fi
+  if [ "$name" = datagrams ]; then
+    PATH=$PATH:/usr/sbin
+    enter=(unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh)
+    "${enter[@]}" nft list tables || { printf 'SKIPPED: this needs nftables, and permission to create namespaces\n' && return; }
+  fi
   ulimit -n "$(ulimit -Hn)"
   build_usher -tags lab
   # Signals are forwarded to the program, which cleans up before this script exits.
   trap ':' INT TERM HUP
-  "$work/lab" "$name" --binary "$binary" --tree "$tree" "${with[@]}" "$@" &
+  "${enter[@]}" "$work/lab" "$name" --binary "$binary" --tree "$tree" "${with[@]}" "$@" &
   lab=$!
   local code=0
   wait "$lab" || code=$?

@@ -236,6 +236,7 @@ step_containers() {
 step_lab() {
   ./scripts/lab.sh rolling
   ./scripts/lab.sh smoke --seed 1
+  ./scripts/lab.sh datagrams
 }
 
 step_monitoring() { USHER_TESTS=e2e with 'aiosmtpd prometheus promtool' gotest ./scripts/e2e/monitoring; }

@@ -12,4 +12,7 @@
 // usher/join/1, whose clients have none yet. Beyond TLS's own messages nothing is
 // written to a refused peer. Every connection is tracked, so that Close ends them
 // all and a removed node's can be cut.
+//
+// Datagrams adds encrypted UDP on the same port number, which large clusters use for
+// gossip.
 package transport

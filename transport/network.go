@@ -12,6 +12,8 @@ import (
 type Network interface {
 	// Listen is net.ListenConfig.Listen: network is "tcp" or "unix".
 	Listen(ctx context.Context, network, addr string) (net.Listener, error)
+	// ListenPacket is net.ListenConfig.ListenPacket for UDP.
+	ListenPacket(ctx context.Context, addr string) (net.PacketConn, error)
 	// DialContext is net.Dialer.DialContext.
 	DialContext(ctx context.Context, network, addr string) (net.Conn, error)
 	// LookupHost is net.Resolver.LookupHost; an IP address resolves to itself.
@@ -25,6 +27,12 @@ type System struct{}
 func (System) Listen(ctx context.Context, network, addr string) (net.Listener, error) {
 	lc := listenConfig()
 	return lc.Listen(ctx, network, addr)
+}
+
+// ListenPacket implements Network.
+func (System) ListenPacket(ctx context.Context, addr string) (net.PacketConn, error) {
+	var lc net.ListenConfig
+	return lc.ListenPacket(ctx, "udp", addr)
 }
 
 // DialContext implements Network.

@@ -388,6 +388,7 @@ type metrics struct {
 	handshakes *prometheus.CounterVec
 	dials      *prometheus.CounterVec
 	conns      *prometheus.GaugeVec
+	datagrams  *prometheus.CounterVec
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -401,9 +402,10 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		conns: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "usher_port_connections", Help: "Live connections of the cluster port, by protocol.",
 		}, []string{"proto"}),
+		datagrams: newDatagramCounter(),
 	}
 	if reg != nil {
-		reg.MustRegister(s.handshakes, s.dials, s.conns)
+		reg.MustRegister(s.handshakes, s.dials, s.conns, s.datagrams)
 	}
 	return s
 }

@@ -73,10 +73,12 @@ type Node struct {
 	Config config.Config
 	Agent  *agent.Agent                        // nil while it is down
 	Delay  func(document string) time.Duration // slows reloads; set it before Start
-	Log    io.Writer                           // if set, receives the agent's log at the configured level
-	Access io.Writer                           // access logs in the combined form; nil: they go to the log
-	Now    func() time.Time                    // the machine's clock; nil: the bubble's
-	Ring   *logs.Ring                          // if set, also receives the log, for the agent's log page
+
+	DatagramsFrom int              // see agent.Options
+	Log           io.Writer        // if set, receives the agent's log at the configured level
+	Access        io.Writer        // access logs in the combined form; nil: they go to the log
+	Now           func() time.Time // the machine's clock; nil: the bubble's
+	Ring          *logs.Ring       // if set, also receives the log, for the agent's log page
 	// Processes are those of the simulated machine; nil means that the agent sees none.
 	Processes process.System
 	// Binary stands for the agent's program file; nil means that the agent cannot restart itself.
@@ -258,7 +260,8 @@ func (n *Node) Start() {
 		DiskUsage:   func(string) (free, total uint64) { return 100<<30 - n.DiskUsed.Load(), 100 << 30 },
 		SocketUser:  func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },
 		ReloadDelay: n.Delay, Ring: n.Ring, AccessOut: n.Access, Now: n.Now, Processes: n.Processes, Binary: n.Binary,
-		ReadConfig: func() (config.Config, error) { return n.Config, nil },
+		DatagramsFrom: n.DatagramsFrom,
+		ReadConfig:    func() (config.Config, error) { return n.Config, nil },
 	})
 	if err != nil {
 		n.c.T.Fatal(err)

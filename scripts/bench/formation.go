@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -40,13 +41,19 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 	if s.group > 0 {
 		fact, compare = fmt.Sprintf("in groups of %d, each once the cluster has formed", s.group), false
 	}
-	var ours, theirs formTimes
+	var ours, theirs, other formTimes
 	var idle []idleCost
 	for i := range s.trials {
 		err = inDirectory(func(dir string) (err error) {
-			idle, err = s.formUsher(ctx, dir, &ours, i == s.trials-1)
+			idle, err = s.formUsher(ctx, s.Binary, dir, &ours, i == s.trials-1)
 			return err
 		})
+		if err == nil && s.against != "" {
+			err = inDirectory(func(dir string) error {
+				_, err := s.formUsher(ctx, s.against, dir, &other, false)
+				return err
+			})
+		}
 		if err == nil && compare {
 			err = inDirectory(func(dir string) error { return s.formConsul(ctx, dir, &theirs) })
 		}
@@ -55,9 +62,12 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 		}
 	}
 	table := report.Table{Left: 1, Head: []string{fmt.Sprintf("%d agents, seconds until", s.together), "median", "least", "most"}}
-	row := func(name string, ours, theirs []float64, limit float64) {
+	row := func(name string, ours, theirs, other []float64, limit float64) {
 		table.Rows = append(table.Rows, spread(name+", usher", "%.1f", ours))
 		out.goals = append(out.goals, report.Goal{Name: name + ", slowest", Value: slices.Max(ours), Limit: formLimit.Seconds(), Unit: " s"})
+		if other != nil {
+			table.Rows = append(table.Rows, spread(name+", the other build", "%.1f", other))
+		}
 		if compare {
 			table.Rows = append(table.Rows, spread(name+", Consul", "%.1f", theirs))
 			ratio := report.Goal{Name: name + " / Consul", Value: report.Median(ours) / report.Median(theirs), Limit: limit}
@@ -67,8 +77,8 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 			out.goals = append(out.goals, ratio)
 		}
 	}
-	row("formed", ours.formed, theirs.formed, 1.5)
-	row("calm after a restart", ours.restarted, theirs.restarted, 2)
+	row("formed", ours.formed, theirs.formed, other.formed, 1.4)
+	row("calm after a restart", ours.restarted, theirs.restarted, other.restarted, 1.2)
 	out.facts, out.tables = []string{fact}, []report.Table{table}
 	if idle != nil {
 		out.tables = append(out.tables, report.Table{
@@ -79,8 +89,8 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 }
 
 // formUsher runs one trial. With thenIdle, it also returns what the restarted agents cost while idle.
-func (s *scaling) formUsher(ctx context.Context, dir string, times *formTimes, thenIdle bool) (idle []idleCost, err error) {
-	c, err := cluster.New(ctx, cluster.Config{Binary: s.Binary, Dir: dir, Nodes: s.together})
+func (s *scaling) formUsher(ctx context.Context, binary, dir string, times *formTimes, thenIdle bool) (idle []idleCost, err error) {
+	c, err := cluster.New(ctx, cluster.Config{Binary: binary, Dir: dir, Nodes: s.together})
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +107,7 @@ func (s *scaling) formUsher(ctx context.Context, dir string, times *formTimes, t
 		}
 		return cluster.Until(ctx, formLimit, "a group has joined", func(ctx context.Context) error { return all.checkFormed(ctx, started) })
 	}
-	finished, err := s.trial(ctx, "usher", all, times)
+	finished, err := s.trial(ctx, filepath.Base(binary), all, times)
 	if !finished || !thenIdle {
 		return nil, err
 	}

@@ -38,7 +38,7 @@ type scaling struct {
 	settle, time time.Duration
 
 	together, group, trials int // see formation
-	consul                  string
+	consul, against         string
 }
 
 // scale shows how the cost of an idle node grows with its cluster, and how fast a large cluster forms.
@@ -60,6 +60,7 @@ func scale(ctx context.Context, args []string, out, progress io.Writer) (err err
 		f.IntVar(&s.group, "group", 0, "start them in groups of this size instead, without Consul")
 		f.IntVar(&s.trials, "trials", 5, "how often they start")
 		f.StringVar(&s.consul, "consul", "consul", "Consul binary to compare with; skipped if it is not installed")
+		f.StringVar(&s.against, "against", "", "another usher binary that forms clusters in turn")
 		f.DurationVar(&s.settle, "settle", time.Minute, "pause between the forming of a cluster and its measurement")
 		f.DurationVar(&s.time, "time", 30*time.Second, "how long each measurement takes")
 	}); err != nil {

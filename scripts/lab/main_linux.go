@@ -60,7 +60,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	case writeRun:
 		return load.WriteRun(strings.Join(args[1:], " "))
 	}
-	if do := map[string]scenario{"rolling": local.Rolling, "overload": local.Overload}[first]; do != nil {
+	if do := map[string]scenario{"rolling": local.Rolling, "overload": local.Overload, "datagrams": local.Datagrams}[first]; do != nil {
 		return do(ctx, args[1:], out, progress)
 	}
 	if do := map[string]scenario{night.Name: night.Run, sessions.Name: sessions.Run}[first]; do != nil {

@@ -39,7 +39,10 @@ type Host struct {
 	isUnlisted bool                         // its name does not resolve
 	tcp        map[netip.AddrPort]*listener // the zero address is the wildcard
 	unix       map[string]*listener
+	udp        map[uint16]*socket
 	ephemeral  uint16
+
+	dropsIncoming, dropsOutgoing bool // see FilterTCP
 }
 
 // Name returns the name with which the host was added.

@@ -35,6 +35,7 @@ type Net struct {
 	links   map[*link]bool
 	changed chan struct{} // closed and replaced when a waiting dial should retry
 	delay   time.Duration
+	filter  func(Datagram) (passes bool, delay time.Duration)
 }
 
 // path is one direction between two hosts.
@@ -64,6 +65,7 @@ func (n *Net) Host(name, ip string) *Host {
 	}
 	h := &Host{
 		net: n, name: name, ip: addr, tcp: make(map[netip.AddrPort]*listener), unix: make(map[string]*listener), ephemeral: firstEphemeral,
+		udp: make(map[uint16]*socket),
 	}
 	n.hosts[name] = h
 	n.routes[addr] = h
@@ -95,6 +97,19 @@ func (n *Net) Isolate(h *Host) {
 	n.apply()
 }
 
+// FilterTCP makes a firewall drop the connections that other hosts dial to h, also those that are open. If outgoing is set, it drops h's
+// own too. Datagrams still pass. HealHost and HealAll remove it.
+func (n *Net) FilterTCP(h *Host, outgoing bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	h.dropsIncoming = true
+	h.dropsOutgoing = outgoing
+	n.apply()
+}
+
+// filtered reports whether FilterTCP drops the connections that one host dials to another. The caller holds mu.
+func filtered(from, to *Host) bool { return from != to && (from.dropsOutgoing || to.dropsIncoming) }
+
 // HealOneWay undoes a cut in one direction only. Data sent during the cut is delivered now.
 func (n *Net) HealOneWay(from, to *Host) {
 	n.mu.Lock()
@@ -117,7 +132,7 @@ func (n *Net) Heal(a, b *Host) {
 func (n *Net) HealHost(h *Host) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	h.isolated = false
+	h.isolated, h.dropsIncoming, h.dropsOutgoing = false, false, false
 	for p := range n.cuts {
 		if p.from == h || p.to == h {
 			delete(n.cuts, p)
@@ -132,7 +147,7 @@ func (n *Net) HealAll() {
 	defer n.mu.Unlock()
 	clear(n.cuts)
 	for _, h := range n.hosts {
-		h.isolated = false
+		h.isolated, h.dropsIncoming, h.dropsOutgoing = false, false, false
 	}
 	n.apply()
 }
@@ -185,6 +200,9 @@ func (n *Net) Reset(h *Host) {
 	}
 	for _, l := range closing {
 		l.shut()
+	}
+	for _, s := range h.udp {
+		s.shut()
 	}
 	for l := range n.links {
 		l.reset(h)
@@ -246,14 +264,14 @@ type condition struct {
 	late  func() time.Duration // extra delay for each segment; nil for none
 }
 
-// conditions returns the faults from a to b and from b to a.
+// conditions returns the faults from a to b and from b to a, for a connection that a has dialed.
 func (n *Net) conditions(a, b *Host) [2]condition {
 	if a == b {
 		return [2]condition{}
 	}
 	return [2]condition{
-		{n.blocked(a, b), n.delay, n.lates[path{a, b}]},
-		{n.blocked(b, a), n.delay, n.lates[path{b, a}]},
+		{n.blocked(a, b) || filtered(a, b), n.delay, n.lates[path{a, b}]},
+		{n.blocked(b, a) || filtered(a, b), n.delay, n.lates[path{b, a}]},
 	}
 }
 

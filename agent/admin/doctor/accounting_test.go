@@ -46,6 +46,7 @@ var checkAccounts = map[string]account{
 	"certificate authority": {notice: "certificate authority"},
 	"servedCertificates()":  {code: api.WarnCertificateEnds},
 	"ports()":               {reason: "the agent exits if a listener fails; then " + agentIsDown},
+	"gossip":                {reason: "gossip works without UDP, and a firewall that drops it may be intended"},
 	"cluster port":          {code: api.WarnNodeFailed},
 	"door":                  {reason: "the agent exits if the door's listener fails; then " + agentIsDown},
 	"advertised address":    {code: api.WarnNodeFailed},

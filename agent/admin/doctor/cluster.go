@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -41,6 +42,29 @@ func connections(f Facts) []api.Line {
 		out = append(out, p.back(f, back))
 	}
 	return out
+}
+
+// gossip returns the report line on the way of gossip. It never fails, because TCP alone is enough.
+func gossip(f Facts) []api.Line {
+	const check = "gossip"
+	g := f.Gossip
+	switch {
+	case g == nil:
+		return nil
+	case !g.WantsUDP:
+		return one(ok(check, "uses TCP; a cluster of this size needs no UDP"))
+	case g.TCPOnly:
+		return one(ok(check, "uses TCP, because cluster.tcp_only is set"))
+	case g.Err != nil:
+		return one(ok(check, "uses TCP: %s", oneLine(g.Err)).As(api.VerdictWarning,
+			"this works, but costs more; free the UDP port, or set cluster.tcp_only"))
+	case len(g.ByTCP) == 0:
+		return one(ok(check, "uses UDP to %s", plural(g.ByUDP, "node")))
+	}
+
+	line := ok(check, "uses UDP to %s, and TCP to %s", plural(g.ByUDP, "node"), excerpt.List(g.ByTCP, 5, ", "))
+	return one(line.As(api.VerdictWarning, "this works, but costs more; open "+g.Port+"/udp between the nodes in both directions, unless "+
+		"those nodes run an older version or have cluster.tcp_only"))
 }
 
 // stalls returns a report line if any agent stalls.

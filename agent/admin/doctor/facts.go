@@ -29,9 +29,10 @@ type Facts struct {
 	Files  *Files
 	Memory *Memory
 
-	Raft  *Raft
-	Sites *Sites // nil if no node has a site tag
-	Peers []Peer // the other nodes
+	Raft   *Raft
+	Sites  *Sites // nil if no node has a site tag
+	Peers  []Peer // the other nodes
+	Gossip *Gossip
 	// Stalling names the nodes, including this one, that are running but stall repeatedly.
 	Stalling   []string
 	SelfStalls bool // this node is among them
@@ -48,6 +49,16 @@ type Facts struct {
 
 	License *License // nil if no license is applied or required
 	Users   []Advice // warnings about the settings that identify users
+}
+
+// Gossip says how this node's gossip travels to the other live nodes.
+type Gossip struct {
+	WantsUDP bool   // the cluster is large enough
+	TCPOnly  bool   // the node's configuration forbids UDP
+	Port     string // the number of the cluster port
+	Err      error  // why the UDP port cannot be opened
+	ByUDP    int
+	ByTCP    []string // the names of the other nodes
 }
 
 // Config is a configuration file.

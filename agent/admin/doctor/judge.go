@@ -55,7 +55,7 @@ func Judge(f Facts) []api.Line {
 	for _, part := range []func(Facts) []api.Line{
 		directory, certificates, servedCertificates, ports, address, names,
 		disk, syncTime, files, memory, zones,
-		stalls, connections, clock, quorum, sites, sameState, versions, engines, edges, libraries, backups, users, licenseLines,
+		stalls, connections, gossip, clock, quorum, sites, sameState, versions, engines, edges, libraries, backups, users, licenseLines,
 	} {
 		out = append(out, part(f)...)
 	}

@@ -43,6 +43,7 @@ const (
 // Nodes provides the status of other nodes without calling their agents.
 type Nodes interface {
 	Peer(peer.ID) peer.Peer                // gossip's view of the node, with its last load report
+	LastHeard(peer.ID) time.Time           // when a voter's gossip last showed that it can connect to this node
 	Reachable(peer.ID) bool                // alive, and no dial has failed recently
 	Refused(context.Context, peer.ID) bool // its machine is up, but no agent is listening
 }

@@ -154,6 +154,7 @@ type unseen struct{}
 
 func (unseen) Peer(id peer.ID) peer.Peer             { return peer.Peer{ID: id, Status: peer.StatusUnknown} }
 func (unseen) Reachable(peer.ID) bool                { return false }
+func (unseen) LastHeard(peer.ID) time.Time           { return time.Time{} }
 func (unseen) Refused(context.Context, peer.ID) bool { return false }
 
 // TestSeatNamesAreMergedByCurrentCaseSettings checks that the current settings determine which names are no longer canonical.

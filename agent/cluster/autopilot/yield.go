@@ -32,8 +32,8 @@ func (a *Autopilot) yieldIfUnreachable(ctx context.Context, _ fsm.View) (bool, e
 	voters := a.store.Status().Voters
 	quorum := len(voters)/2 + 1
 	doubtful := slices.DeleteFunc(voters, func(id peer.ID) bool {
-		l := a.nodes.Peer(id).Load
-		return id == a.Self || now.Sub(l.Received) < reportsMissed && !slices.Contains(l.Unreachable, a.Self)
+		isHeard := now.Sub(a.nodes.LastHeard(id)) < reportsMissed
+		return id == a.Self || isHeard && !slices.Contains(a.nodes.Peer(id).Load.Unreachable, a.Self)
 	})
 	before := a.unreached
 	a.reachChecked, a.unreached = now, len(doubtful) >= quorum && a.countUnableToConnect(ctx, doubtful) >= quorum

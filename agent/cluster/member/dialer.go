@@ -81,6 +81,14 @@ func (d *Dialer) Peer(id peer.ID) peer.Peer {
 	return p
 }
 
+// LastHeard implements autopilot.Nodes.
+func (d *Dialer) LastHeard(id peer.ID) time.Time {
+	if m := d.gossip.Load(); m != nil {
+		return m.LastHeard(id)
+	}
+	return time.Time{}
+}
+
 // DialFunc returns a function that dials nodes for one protocol.
 func (d *Dialer) DialFunc(proto transport.Proto) func(context.Context, peer.ID) (net.Conn, error) {
 	return func(ctx context.Context, id peer.ID) (net.Conn, error) { return d.dial(ctx, id, proto) }

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Config holds the parameters of Open. Contacts, Large, Joining, Delayed, Leads, Votes, Delivers, Now and Registerer may be nil.
+// Config holds the parameters of Open. Of the functions, only Dial and PeerOf are required.
 type Config struct {
 	Self    peer.ID
 	Boot    uint64 // the number of this start of the node; a higher one supersedes lower ones
@@ -36,6 +36,14 @@ type Config struct {
 	// address is known; otherwise the other side must prove that it is that node. Dial
 	// resolves names and respects ctx.
 	Dial func(ctx context.Context, to peer.ID, addr string, stream bool) (net.Conn, error)
+
+	// Datagrams carries packets to the nodes that prove to receive them, while WantsDatagrams reports true. It is nil if this node must
+	// not use UDP. WantsDatagrams is called about once a second.
+	Datagrams      Datagrams
+	WantsDatagrams func() bool
+
+	// StoredAddress returns a node's address in the replicated state, or "". It must not block.
+	StoredAddress func(peer.ID) string
 
 	// Contacts returns addresses to join unless they belong to live members. It is called about once a second and must not block.
 	Contacts func() []string
@@ -89,6 +97,12 @@ func (c *Config) check() error {
 	}
 	if c.Contacts == nil {
 		c.Contacts = func() []string { return nil }
+	}
+	if c.WantsDatagrams == nil {
+		c.WantsDatagrams = func() bool { return false }
+	}
+	if c.StoredAddress == nil {
+		c.StoredAddress = func(peer.ID) string { return "" }
 	}
 	if c.Large == nil {
 		c.Large = func() bool { return false }
@@ -171,7 +185,7 @@ func memberlistConfig(c Config, f *transport, d *delegate) *memberlist.Config {
 
 	// Every send names the node, so that its certificate is always checked.
 	mc.RequireNodeNames = true
-	// Packets already travel on streams, so a fallback ping over a stream adds nothing.
+	// This fallback would dial for every late ping. See paths.awaitAck for ours.
 	mc.DisableTcpPings = true
 	// Half of the probe interval is enough for a first packet that needs TCP and TLS handshakes, and leaves the other half for
 	// indirect probes.

@@ -11,10 +11,10 @@
 //	    Contacts                    reports =========================+  Load
 //
 // The protocol is SWIM with Lifeguard's refinements, as hashicorp/memberlist
-// implements it. There is no UDP: packets travel as length-prefixed frames on
-// pooled connections and behave like datagrams: queues are bounded, a full queue
-// drops, and no sender waits. The listeners and the dial function that the caller
-// supplies authenticate and encrypt.
+// implements it. Packets travel as length-prefixed frames on pooled connections and
+// behave like datagrams: queues are bounded, a full queue drops, and no sender waits.
+// A large cluster sends them as UDP datagrams wherever those prove to arrive; see
+// way.go. What the caller supplies for both ways authenticates and encrypts.
 //
 // A node's memberlist name is "NODE-ID.BOOT", because memberlist keeps a name at
 // its old address until it declares that name dead. Peers merges by node: the

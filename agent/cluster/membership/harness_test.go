@@ -2,6 +2,7 @@ package membership
 
 import (
 	"context"
+	"crypto/ecdh"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
+	port "github.com/ushercluster/usher/transport"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -53,6 +55,11 @@ type node struct {
 	dials     atomic.Int32  // for packets
 	exchanges atomic.Int32  // dials for streams
 	hung      sync.Map      // the connections whose writes are dropped after a call of hang
+
+	key          *ecdh.PrivateKey // if not nil, the node can use datagrams
+	wantsUDP     atomic.Bool      // the result of Config.WantsDatagrams
+	port         *port.Port       // provides the datagrams
+	failedProbes atomic.Int32
 }
 
 const (
@@ -144,7 +151,11 @@ func (nd *node) config() Config {
 // start opens and runs the node's Membership.
 func (nd *node) start() {
 	nd.c.t.Helper()
-	m, err := Open(nd.config())
+	cfg := nd.config()
+	if nd.key != nil {
+		nd.addDatagrams(&cfg)
+	}
+	m, err := Open(cfg)
 	testkit.OK(nd.c.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	nd.m, nd.stopRun = m, cancel
@@ -166,6 +177,9 @@ func (nd *node) stop() {
 	}
 	nd.ran.Wait()
 	nd.m = nil
+	if nd.port != nil {
+		_ = nd.port.Close()
+	}
 }
 
 // kill ends the process: connections are reset, and other nodes are not told.

@@ -30,6 +30,9 @@ type inbound struct {
 	packets chan<- *memberlist.Packet
 	streams chan<- net.Conn
 	offers  *offers
+	observe func(from peer.ID, packet []byte) // called for each packet on a connection, before memberlist gets it
+	now     func() time.Time
+	heard   sync.Map // for each node, when its last packet arrived on a connection that it has dialed
 	metrics *metrics
 	log     zerolog.Logger
 	done    <-chan struct{}
@@ -132,33 +135,44 @@ func (in *inbound) readPackets(conn net.Conn, from peer.ID) error {
 		}
 		if string(packet) == offerPacket {
 			in.offers.add(from, conn)
-		} else {
-			in.deliver(packet, conn)
+			continue
 		}
+
+		in.heard.Store(from, in.now())
+		in.observe(from, packet)
+		in.deliver(packet, byConnection, conn.RemoteAddr())
 	}
+}
+
+// lastPacket returns when a node's last packet arrived on a connection that it has dialed, or the zero time.
+func (in *inbound) lastPacket(from peer.ID) time.Time {
+	v, _ := in.heard.Load(from)
+	at, _ := v.(time.Time)
+	return at
 }
 
 // readDialed is like readPackets for a connection that this node has dialed. It sets no deadline, because the peer need not send
 // anything, and the pool closes the connection once it is idle.
-func (in *inbound) readDialed(conn net.Conn) {
+func (in *inbound) readDialed(conn net.Conn, from peer.ID) {
 	for {
 		packet, err := readFrame(conn)
 		if err != nil {
 			in.log.Debug().Err(err).Stringer(logs.Addr, conn.RemoteAddr()).Msg("dialed gossip connection ended")
 			return
 		}
-		in.deliver(packet, conn)
+		in.observe(from, packet)
+		in.deliver(packet, byConnection, conn.RemoteAddr())
 	}
 }
 
 // deliver passes a packet to memberlist, unless it is of an unexpected kind or the transport has shut down.
-func (in *inbound) deliver(packet []byte, conn net.Conn) {
-	in.metrics.packet(directionIn, len(packet))
+func (in *inbound) deliver(packet []byte, by way, source net.Addr) {
+	in.metrics.packet(directionIn, by, len(packet))
 	if !isPlainPacket(packet) {
 		return
 	}
 	select {
-	case in.packets <- &memberlist.Packet{Buf: packet, From: conn.RemoteAddr(), Timestamp: time.Now()}:
+	case in.packets <- &memberlist.Packet{Buf: packet, From: source, Timestamp: time.Now()}:
 	case <-in.done:
 	}
 }

@@ -53,8 +53,9 @@ type Membership struct {
 	joined       chan struct{}    // memberlist reported a new node; see noteJoin
 	joinsDue     <-chan time.Time // when new nodes are to be listed; used only by Run
 	subs         subscribers
-	lastActivity atomic.Int64 // when memberlist last gossiped or reported a status change, in Unix nanoseconds
-	queried      queried      // used only by Run
+	lastActivity atomic.Int64          // when memberlist last gossiped or reported a status change, in Unix nanoseconds
+	queried      queried               // used only by Run
+	bindErr      atomic.Pointer[error] // why the UDP port cannot be opened
 
 	life lifetime
 }
@@ -110,6 +111,7 @@ func (m *Membership) Run(ctx context.Context) error {
 	joins := newJoiner(m)
 	joins.wg.Go(func() { joins.run(ctx) })
 	joins.wg.Go(func() { m.runRing(ctx) })
+	joins.wg.Go(func() { m.runDatagrams(ctx) })
 	defer joins.wg.Wait()
 	for {
 		for _, t := range m.refresh(ctx) {
@@ -174,6 +176,7 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	}
 	m.publish(next)
 	m.addresses.forget(last, next)
+	m.transport.paths.forget(last, next)
 	m.reports.prune(next)
 	m.subs.notify()
 	return changes
@@ -199,6 +202,7 @@ func (m *Membership) repairAfterProbe(id peer.ID) {
 	if m.attendsTo(m.Peers(), id) {
 		m.transport.pool.repair(id)
 	}
+	m.transport.paths.probeFailed(id)
 }
 
 // attendsTo reports whether this node dials a peer that has become suspect. In a large cluster, only the few nodes before the peer on

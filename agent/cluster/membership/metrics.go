@@ -15,6 +15,7 @@ type metrics struct {
 
 	members         *prometheus.GaugeVec
 	packets         *prometheus.CounterVec
+	ways            *prometheus.CounterVec
 	packetBytes     *prometheus.CounterVec
 	dropped         *prometheus.CounterVec
 	dialsFailed     *prometheus.CounterVec
@@ -50,7 +51,8 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 		registerer: r,
 		members: prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: "usher", Subsystem: "membership", Name: "members",
 			Help: "Nodes known to gossip, including this one, by status."}, []string{"status"}),
-		packets:         vec("packets_total", "Gossip packets received from and written to connections.", "direction"),
+		packets:         vec("packets_total", "Gossip packets received and sent.", "direction"),
+		ways:            vec("packets_by_way_total", "Gossip packets received and sent, as a datagram or on a connection.", "way"),
 		packetBytes:     vec("packet_bytes_total", "Bytes of gossip packets, without framing and TLS.", "direction"),
 		dropped:         vec("packets_dropped_total", "Gossip packets that were not sent.", "reason"),
 		dialsFailed:     vec("dials_failed_total", "Connections to other nodes that could not be made.", "kind"),
@@ -73,7 +75,7 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 }
 
 func (m *metrics) all() []prometheus.Collector {
-	return []prometheus.Collector{m.members, m.packets, m.packetBytes, m.dropped, m.dialsFailed,
+	return []prometheus.Collector{m.members, m.packets, m.ways, m.packetBytes, m.dropped, m.dialsFailed,
 		m.reportsSent, m.reportsReceived, m.reportsRejected}
 }
 
@@ -92,7 +94,8 @@ func (m *metrics) Close() error {
 	return nil
 }
 
-func (m *metrics) packet(direction string, size int) {
+func (m *metrics) packet(direction string, by way, size int) {
+	m.ways.WithLabelValues(string(by)).Inc()
 	m.packets.WithLabelValues(direction).Inc()
 	m.packetBytes.WithLabelValues(direction).Add(float64(size))
 }

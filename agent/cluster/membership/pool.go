@@ -38,10 +38,12 @@ const (
 // another. Like UDP it guarantees nothing.
 type pool struct {
 	cfg     Config
-	receive func(net.Conn) // reads a dialed connection until it ends
+	receive func(net.Conn, peer.ID) // reads a dialed connection until it ends
 	metrics *metrics
 	offers  offers
 	large   atomic.Bool // see Config.Large
+
+	usesDatagrams func(peer.ID) bool // reports whether a node needs no connection for most packets
 
 	ctx    context.Context // canceled by close
 	cancel context.CancelFunc
@@ -58,9 +60,12 @@ type endpoint struct {
 	addr string
 }
 
-func newPool(cfg Config, receive func(net.Conn), m *metrics) *pool {
+func newPool(cfg Config, receive func(net.Conn, peer.ID), m *metrics) *pool {
 	ctx, cancel := context.WithCancel(context.Background())
-	return &pool{cfg: cfg, receive: receive, metrics: m, ctx: ctx, cancel: cancel, senders: make(map[endpoint]*sender)}
+	return &pool{
+		cfg: cfg, receive: receive, metrics: m, ctx: ctx, cancel: cancel, senders: make(map[endpoint]*sender),
+		usesDatagrams: func(peer.ID) bool { return false },
+	}
 }
 
 // send queues a packet, which must not change afterwards. It never blocks.
@@ -111,6 +116,9 @@ func (p *pool) repair(id peer.ID) { p.forSenders(id, func(s *sender) { signal(s.
 
 // reconnect is like repair, but closes the connection in any case.
 func (p *pool) reconnect(id peer.ID) { p.forSenders(id, func(s *sender) { signal(s.reconnect) }) }
+
+// relax makes the connection to a node close soon, because datagrams have replaced it.
+func (p *pool) relax(id peer.ID) { p.forSenders(id, func(s *sender) { signal(s.relax) }) }
 
 // noteContact lets the next dial to a node skip its backoff. When a partition heals, the first exchange of states makes both sides
 // refute their failure. If those few packets were dropped, the nodes would stay failed until the next round of joins.

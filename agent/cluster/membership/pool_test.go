@@ -44,7 +44,7 @@ func testPool(t *testing.T, fn func(t *testing.T, b *poolTest)) {
 			b.dials.Add(1)
 			return b.a.DialContext(ctx, "tcp", addr)
 		}
-		b.pool = newPool(cfg, func(conn net.Conn) { _, _ = readFrame(conn) }, b.metrics)
+		b.pool = newPool(cfg, func(conn net.Conn, _ peer.ID) { _, _ = readFrame(conn) }, b.metrics)
 		defer func() {
 			b.pool.close()
 			b.ln.Close()

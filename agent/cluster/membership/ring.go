@@ -66,6 +66,7 @@ func (m *Membership) runRing(ctx context.Context) {
 		}
 
 		m.forward()
+		m.reportToLeader()
 		if joining != nil { // The cluster may turn out to be small at any moment.
 			await(ctx, time.After(forwardEvery), joining)
 			continue
@@ -118,18 +119,43 @@ func (r *reports) takeFresh() (out [][]byte) {
 	return out
 }
 
-// compound packs reports into packets as memberlist does, which does not export its own code for that.
-func compound(reports [][]byte) (packets [][]byte) {
-	const overhead = 3 // a length and a type
-	for len(reports) > 0 {
+// lastSent returns this node's latest report that has gone out, if there is one.
+func (r *reports) lastSent() [][]byte {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.sent.ID == "" {
+		return nil
+	}
+	return [][]byte{encodeReport(r.sent)}
+}
+
+// compound packs reports into packets.
+func compound(reports [][]byte) [][]byte {
+	messages := make([][]byte, len(reports))
+	for i, report := range reports {
+		messages[i] = append([]byte{typeUser}, report...)
+	}
+
+	packets, _ := pack(messages, packetSize) // maxReport is smaller
+	return packets
+}
+
+// pack puts messages into packets of at most limit bytes, as memberlist does, which does not export its own code for that. It returns
+// false if a message is too large.
+func pack(messages [][]byte, limit int) (packets [][]byte, fits bool) {
+	const lengthSize = 2
+	for len(messages) > 0 {
 		head, body := []byte{typeCompound, 0}, []byte(nil)
-		for len(reports) > 0 && head[1] < math.MaxUint8 && len(head)+len(body)+overhead+len(reports[0]) <= packetSize {
+		for len(messages) > 0 && head[1] < math.MaxUint8 && len(head)+lengthSize+len(body)+len(messages[0]) <= limit {
 			head[1]++
-			head = binary.BigEndian.AppendUint16(head, uint16(1+len(reports[0])))
-			body = append(append(body, typeUser), reports[0]...)
-			reports = reports[1:]
+			head = binary.BigEndian.AppendUint16(head, uint16(len(messages[0])))
+			body = append(body, messages[0]...)
+			messages = messages[1:]
+		}
+		if head[1] == 0 {
+			return nil, false
 		}
 		packets = append(packets, append(head, body...))
 	}
-	return packets
+	return packets, len(packets) > 0
 }

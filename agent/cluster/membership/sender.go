@@ -22,6 +22,7 @@ type sender struct {
 	queue     chan item
 	reconnect chan struct{}
 	repair    chan struct{}
+	relax     chan struct{}
 	contacted atomic.Bool // see noteContact
 	working   atomic.Bool // the last write succeeded, and the connection has not been closed since
 	kept      bool        // this sender keeps its idle connection for the long timeout; see keptSenders
@@ -45,14 +46,17 @@ type item struct {
 }
 
 func newSender(p *pool, to endpoint) *sender {
-	return &sender{pool: p, to: to, queue: make(chan item, queueLength), reconnect: make(chan struct{}, 1), repair: make(chan struct{}, 1)}
+	return &sender{
+		pool: p, to: to, queue: make(chan item, queueLength),
+		reconnect: make(chan struct{}, 1), repair: make(chan struct{}, 1), relax: make(chan struct{}, 1),
+	}
 }
 
 func (s *sender) idleTimeout() time.Duration {
 	switch {
 	case !s.pool.large.Load():
 		return idleTimeout
-	case s.kept:
+	case s.kept && !s.pool.usesDatagrams(s.to.id):
 		return keptIdle
 	}
 	return surplusIdle
@@ -80,6 +84,8 @@ func (s *sender) run() {
 		case <-s.repair:
 			s.dropIfBroken()
 			s.backoff, s.retryAt = 0, time.Time{}
+		case <-s.relax:
+			idle.Reset(s.idleTimeout())
 		case <-idle.C:
 			if s.pool.retire(s) {
 				return
@@ -153,7 +159,7 @@ func (s *sender) write(items []item) (lost string) {
 	}
 	for _, it := range items {
 		if it.packet != nil {
-			s.pool.metrics.packet(directionOut, len(it.packet))
+			s.pool.metrics.packet(directionOut, byConnection, len(it.packet))
 		}
 	}
 	return ""
@@ -215,7 +221,7 @@ func (s *sender) connect() error {
 	s.conn, s.broken, s.opened, s.offered = conn, broken, time.Now(), false
 	s.pool.wg.Go(func() {
 		defer close(broken)
-		s.pool.receive(conn)
+		s.pool.receive(conn, s.to.id)
 	})
 	return nil
 }

@@ -22,13 +22,14 @@ const streamTimeout = 5 * time.Second
 // errNoAddress means that a node is known by name only.
 var errNoAddress = errors.New("no address is known for the node")
 
-// transport is memberlist's transport over connections. It resolves memberlist's
+// transport is memberlist's transport over connections and datagrams. It resolves memberlist's
 // names to node IDs, so that Dial can verify the other side.
 type transport struct {
 	cfg        Config
 	addresses  *addressBook
 	metrics    *metrics
 	pool       *pool
+	paths      *paths
 	in         *inbound
 	pings      pings
 	noteGossip func(packet []byte) // called for each outgoing packet with a status change
@@ -56,10 +57,13 @@ func openTransport(cfg Config, b *addressBook, m *metrics, noteGossip func([]byt
 		ctx:     ctx, cancel: cancel,
 		joins: make(map[string]net.Conn),
 	}
-	f.pool = newPool(cfg, func(conn net.Conn) { f.in.readDialed(conn) }, m)
+	f.pool = newPool(cfg, func(conn net.Conn, from peer.ID) { f.in.readDialed(conn, from) }, m)
+	f.paths = newPaths(f)
+	f.pool.usesDatagrams = f.paths.isProven
 	f.in = &inbound{
 		peerOf: cfg.PeerOf, packets: f.packets, streams: f.streams, metrics: m, log: cfg.Log, done: ctx.Done(),
 		open: make(map[net.Conn]bool), byPeer: make(map[peer.ID][]net.Conn), offers: &f.pool.offers,
+		observe: f.paths.noteConnection, now: cfg.Now,
 	}
 	f.accept.Go(func() { f.in.accept(cfg.Packets, f.in.servePackets) })
 	f.accept.Go(func() {
@@ -120,10 +124,32 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	case superseded:
 		return time.Now(), nil
 	}
-	if isOnlyNews(b) {
+	_, boot, _ := parseName(a.Name)                     // resolve has validated the name.
+	return time.Now(), t.send(to, boot, bytes.Clone(b)) // Send a copy, because memberlist still owns b.
+}
+
+// send sends a packet to one boot of a node, by datagram if possible.
+func (t *transport) send(to endpoint, boot uint64, packet []byte) error {
+	id, isNews := to.id, isOnlyNews(packet)
+	if isNews {
+		id, boot = t.paths.substitute(id, boot)
+	}
+
+	// Until a new block is certain, suspicions and their refutations take both ways.
+	if isNews {
+		for _, doubted := range t.paths.doubted() {
+			t.sendOnConnection(doubted, packet)
+		}
+	}
+
+	if t.paths.trySend(id, boot, packet) {
+		t.metrics.packet(directionOut, byDatagram, len(packet))
+		return nil
+	}
+	if isNews {
 		to = t.pool.recipient(to)
 	}
-	return time.Now(), t.pool.send(to, bytes.Clone(b)) // Send a copy, because memberlist still owns b.
+	return t.pool.send(to, packet)
 }
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.
@@ -217,13 +243,13 @@ type pings struct {
 // note records an outgoing packet if it is a ping. After close it returns false; the packet must then not be sent, which makes
 // memberlist abandon its probe immediately.
 func (p *pings) note(packet []byte) bool {
-	seq, isPing := pingIn(packet)
+	kind, ping := probeIn(packet)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return false
 	}
-	if !isPing {
+	if kind != typePing {
 		return true
 	}
 	now := time.Now()
@@ -235,7 +261,7 @@ func (p *pings) note(packet []byte) bool {
 	if p.sent == nil {
 		p.sent = make(map[uint32]time.Time)
 	}
-	p.sent[seq] = now
+	p.sent[ping.seq] = now
 	return true
 }
 
@@ -254,19 +280,6 @@ func (p *pings) close() ([]*memberlist.Packet, error) {
 	}
 	p.sent = nil
 	return acks, nil
-}
-
-// pingIn returns the sequence number of the ping at the start of a packet, if there is one.
-func pingIn(packet []byte) (seq uint32, ok bool) {
-	all := messagesIn(packet)
-	if len(all) == 0 || all[0][0] != typePing {
-		return 0, false
-	}
-	var s sequence
-	if err := codec.NewDecoderBytes(all[0][1:], new(codec.MsgpackHandle)).Decode(&s); err != nil {
-		return 0, false
-	}
-	return s.SeqNo, true
 }
 
 // answerPings acknowledges the recorded pings while memberlist still accepts packets.

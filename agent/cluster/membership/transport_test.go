@@ -75,16 +75,16 @@ func TestPingSequenceNumberIsFoundInPackets(t *testing.T) {
 	compound = append(compound, 0xff)
 	checked := append([]byte{typeChecked, 1, 2, 3, 4}, compound...)
 	for name, packet := range map[string][]byte{"alone": ping.Bytes(), "in a compound": compound, "with a check sum": checked} {
-		if seq, ok := pingIn(packet); !ok || seq != 77 {
+		if seq, ok := pingOf(packet); !ok || seq != 77 {
 			t.Errorf("%s: pingIn = %d, %v, want 77, true", name, seq, ok)
 		}
 		for n := range packet {
-			pingIn(packet[:n]) // must not panic
+			pingOf(packet[:n]) // must not panic
 		}
 	}
 	for _, packet := range [][]byte{nil, {typeAck, 1}, {typeCompound, 255, 0}, {typePing}, {typePing, 0xff}} {
-		if _, ok := pingIn(packet); ok {
-			t.Errorf("pingIn(%x) found a ping, want none", packet)
+		if _, ok := pingOf(packet); ok {
+			t.Errorf("pingOf(%x) found a ping, want none", packet)
 		}
 	}
 }
@@ -116,4 +116,11 @@ func TestMemberlistStatesDecodeIntoPeers(t *testing.T) {
 			t.Errorf("decodeStates of the first %d bytes succeeded, want an error", n)
 		}
 	}
+}
+
+func pingOf(packet []byte) (seq uint32, ok bool) {
+	if kind, p := probeIn(packet); kind == typePing {
+		return p.seq, true
+	}
+	return 0, false
 }

@@ -46,6 +46,7 @@ type Cluster struct {
 	JoinTokenFile string   // "-" is standard input
 	SecretFile    string   // holds the secret with which machines join without a token; "" for none
 	ExtraNetworks []string // networks that may connect in addition to those in the setting cluster.allow_networks
+	TCPOnly       bool     // gossip uses no datagrams, even in a large cluster
 	Bootstrap     string   // name of the node that may create the cluster; "" for none
 
 	// ElectionTimeout is the heartbeat, election and lease timeout. It grows on slow machines, unless FixedElection is set.

@@ -130,6 +130,18 @@ func (k SealKey) Derive(purpose string) [32]byte {
 	return [32]byte(mac.Sum(nil))
 }
 
+// Agree returns the secret that this node shares with the holder of another SealKey. It is no key by itself: derive one with HKDF.
+func (k SealKey) Agree(public []byte) ([]byte, error) {
+	theirs, err := ecdh.X25519().NewPublicKey(public)
+	if err != nil {
+		return nil, err
+	}
+	if k.key() == nil {
+		return nil, errors.New("this node has no seal key")
+	}
+	return k.key().ECDH(theirs)
+}
+
 // Format implements fmt.Formatter. It never prints the key.
 func (k SealKey) Format(f fmt.State, _ rune) { redact(f, "SealKey") }
 

@@ -216,7 +216,12 @@ func (o *overload) checkGoals(what string, took, slowest time.Duration, handshak
 }
 
 // handshakes returns how many handshakes the agents' cluster ports have received since they started, including failed ones.
-func handshakes(ctx context.Context, agents []*cluster.Agent) (sum float64, err error) {
+func handshakes(ctx context.Context, agents []*cluster.Agent) (float64, error) {
+	return sumOf(ctx, agents, "usher_port_handshakes_total{")
+}
+
+// sumOf adds up the agents' metrics whose name and labels begin with prefix.
+func sumOf(ctx context.Context, agents []*cluster.Agent, prefix string) (sum float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for _, a := range agents {
@@ -225,7 +230,7 @@ func handshakes(ctx context.Context, agents []*cluster.Agent) (sum float64, err 
 			return 0, fmt.Errorf("metrics of %s: %w", a.Name, err)
 		}
 		for line := range strings.Lines(string(text)) {
-			if name, value, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(name, "usher_port_handshakes_total{") {
+			if name, value, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(name, prefix) {
 				n, err := strconv.ParseFloat(value, 64)
 				if err != nil {
 					return 0, fmt.Errorf("metrics of %s: %w", a.Name, err)

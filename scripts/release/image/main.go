@@ -125,7 +125,7 @@ func (r release) config(arch string) *v1.ConfigFile {
 		// root and is shared with a group.
 		Env:          []string{"PATH=/usr/bin", "USHER_DATA_DIR=/var/lib/usher/data"},
 		Volumes:      map[string]struct{}{"/var/lib/usher": {}},
-		ExposedPorts: map[string]struct{}{"8080/tcp": {}, "14747/tcp": {}},
+		ExposedPorts: map[string]struct{}{"8080/tcp": {}, "14747/tcp": {}, "14747/udp": {}},
 		Labels: map[string]string{
 			"org.opencontainers.image.version": r.version,
 			"org.opencontainers.image.source":  "https://github.com/ushercluster/usher",

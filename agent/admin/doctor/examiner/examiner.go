@@ -22,6 +22,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/library"
@@ -64,6 +65,7 @@ type Config struct {
 	Store     *consensus.Store
 	Engines   func() []*engine.Engine
 	Nodes     Nodes
+	Ways      func() membership.Ways
 	Edges     *edge.Dialer // nil if the door has no TLS
 	Calls     *rpc.Client
 	License   func(fsm.View, time.Time) *doctor.License // returns nil if no license is applied or required
@@ -114,6 +116,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	all.Go(func() { f.Ports = e.ownPorts(local) })
 	v := e.Node.View()
 	f.Address = addressFacts(e.Advertise, nil)
+	f.Gossip = e.gossipFacts(v)
 	f.Edges = edgeFacts(v, e.Node.Self, e.Edges)
 	engines := e.Engines() // Read the list once, because a reload of the configuration may change it.
 	f.Engines, f.Versions, f.License = engineFacts(engines), versionsOf(v), e.License(v, f.Now)
@@ -153,6 +156,18 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	}
 	slices.Sort(f.Stalling)
 	return f
+}
+
+func (e *Examiner) gossipFacts(v fsm.View) *doctor.Gossip {
+	ways := e.Ways()
+	_, port, _ := net.SplitHostPort(e.Advertise)
+	g := &doctor.Gossip{WantsUDP: ways.Wanted, TCPOnly: ways.Off, Port: port, Err: ways.Err, ByUDP: ways.ByDatagram}
+
+	for _, id := range ways.ByConnection {
+		g.ByTCP = append(g.ByTCP, nameOf(v, id))
+	}
+	slices.Sort(g.ByTCP)
+	return g
 }
 
 // missingZones returns the time zones that this machine lacks, of the tasks whose programs it offers. self may be nil.

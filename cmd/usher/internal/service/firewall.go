@@ -14,6 +14,7 @@ import (
 const (
 	doorRule    = "name=usher-door"
 	clusterRule = "name=usher-cluster"
+	gossipRule  = "name=usher-gossip" // the cluster port's number, for UDP
 )
 
 // parsePeers validates --cluster-from and returns a list for netsh. PowerShell may turn the commas in an argument into spaces.
@@ -39,13 +40,22 @@ func (in *installer) openPorts(ctx context.Context, rule, peers string, listener
 	if len(ports) == 0 {
 		return nil
 	}
+
+	protocol := "TCP"
+	if rule == gossipRule {
+		protocol = "UDP"
+	}
 	list := strings.Join(ports, ",")
-	values := []string{"protocol=TCP", "localport=" + list}
+	values := []string{"protocol=" + protocol, "localport=" + list}
 	if peers != "" {
 		values = append(values, "remoteip="+peers)
 	}
+
 	verb := []string{"set", "rule", rule, "new"}
 	if in.sys.firewall(ctx, "show", "rule", rule) != nil {
+		if rule == gossipRule && peers == "" {
+			return nil // Gossip works without UDP, so an upgrade need not warn.
+		}
 		if rule == clusterRule && peers == "" {
 			return fmt.Errorf("the firewall may block other nodes: open port %s with usher service install --cluster-from NETWORK", list)
 		}
@@ -56,8 +66,9 @@ func (in *installer) openPorts(ctx context.Context, rule, peers string, listener
 			verb = append(verb, "service="+Name)
 		}
 	}
+
 	if err := in.sys.firewall(ctx, append(verb, values...)...); err != nil {
-		return fmt.Errorf("open TCP port %s in the firewall yourself: %w", list, err)
+		return fmt.Errorf("open %s port %s in the firewall yourself: %w", protocol, list, err)
 	}
 	return nil
 }

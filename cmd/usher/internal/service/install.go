@@ -133,6 +133,7 @@ func (in *installer) install(ctx context.Context) error {
 	if !in.cli.Bool("no-firewall") {
 		r.warn(in.openPorts(ctx, doorRule, "", cfg.Door.Listen, cfg.Door.Redirect))
 		r.warn(in.openPorts(ctx, clusterRule, peers, cfg.Cluster.Bind))
+		r.warn(in.openPorts(ctx, gossipRule, peers, cfg.Cluster.Bind))
 	}
 	r.warn(in.sys.editPath(func(path string) string { return withDir(path, filepath.Dir(r.Program)) }))
 	r.warn(in.adoptOldNode(ctx, cfg.DataDir))
@@ -190,7 +191,7 @@ func (in *installer) uninstall(ctx context.Context) error {
 	if err := in.sys.unregister(); err != nil {
 		return fmt.Errorf("remove the service: %w", err)
 	}
-	for _, rule := range []string{doorRule, clusterRule} {
+	for _, rule := range []string{doorRule, clusterRule, gossipRule} {
 		_ = in.sys.firewall(ctx, "delete", "rule", rule) // fails if there is no such rule
 	}
 	r := &result{Home: in.Facts.Home}

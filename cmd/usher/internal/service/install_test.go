@@ -99,7 +99,8 @@ func TestServiceCanBeInstalledUpgradedAndUninstalled(t *testing.T) {
 		"<add rule name=usher-door dir=in action=allow service=usher protocol=TCP localport=8080><stop>")
 	// The rule is not limited to the service, because usher join needs it too.
 	m.expect(t, "install --cluster-from 10.0.0.0/24,fd00::1", 0,
-		"<add rule name=usher-cluster dir=in action=allow protocol=TCP localport=14747 remoteip=10.0.0.0/24,fd00::1>")
+		"<add rule name=usher-cluster dir=in action=allow protocol=TCP localport=14747 remoteip=10.0.0.0/24,fd00::1>",
+		"<add rule name=usher-gossip dir=in action=allow protocol=UDP localport=14747 remoteip=10.0.0.0/24,fd00::1>")
 
 	m.put(t, "home/data/"+datadir.Certificate, "node")
 	m.put(t, "home/usher.yaml", "door: {listen: ':81'}")
@@ -112,7 +113,7 @@ func TestServiceCanBeInstalledUpgradedAndUninstalled(t *testing.T) {
 	m.Executable = filepath.Join(m.programFiles(), "usher", "usher.exe")
 	m.expect(t, "install --no-start --no-firewall", 0, "<register><stop>\n")
 
-	m.expect(t, "uninstall", 0, "<stop><unregister><delete rule name=usher-door><delete rule name=usher-cluster>")
+	m.expect(t, "uninstall", 0, "<stop><unregister><delete rule name=usher-door><delete rule name=usher-cluster><delete rule name=usher-gossip>")
 	m.expect(t, "uninstall", 0, "!warning")
 	if m.path != `%SystemRoot%` || !config.HasNode(m.Facts.ServiceData()) {
 		t.Errorf("after uninstall PATH is %q, want the original one, and the node kept", m.path)

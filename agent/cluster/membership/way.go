@@ -1,0 +1,132 @@
+package membership
+
+import "time"
+
+// This file decides whether a packet travels as a datagram or on a connection. It does no I/O. docs/dev/datagrams.md has the reasons.
+//
+//	            a receipt arrives
+//	unproven  ---------------------->  proven
+//	    ^                                 |
+//	    +---------------------------------+
+//	      a request for a receipt is overdue
+
+// way is how a packet travels.
+type way string
+
+const (
+	byConnection way = "connection"
+	byDatagram   way = "datagram"
+)
+
+const (
+	// askAfter is the age of the last receipt from which the next datagram requests another one.
+	askAfter = 2 * time.Second
+
+	// silenceLimit is how long a proven path may owe a receipt. It is long, because an overloaded node is late on both ways, and the
+	// handshakes would add to its load. blockedLimit applies instead if there is evidence of a block, and none of overload.
+	silenceLimit = 8 * time.Second
+	blockedLimit = 2 * time.Second
+
+	// resendAfter is how long a probe waits for its ack before it is repeated on a connection, which leaves time for the handshake. A
+	// later ack is evidence of overload, which counts for overloadLasts.
+	resendAfter   = 250 * time.Millisecond
+	overloadLasts = 5 * time.Second
+
+	// A request for a receipt is repeated after firstRetry. On an unproven path, that doubles up to lastRetry.
+	firstRetry = time.Second
+	lastRetry  = 2 * time.Minute
+)
+
+// path is what this node knows about its datagrams to one boot of another node.
+type path struct {
+	boot   uint64
+	proven bool // a datagram has gone there and one has come back, and no receipt has been overdue since
+	barred bool // the cluster cannot reach the node by TCP, so datagrams must not hide that
+
+	receiptAt time.Time // when the last receipt arrived
+	askedAt   time.Time // when the oldest unanswered request for a receipt was sent; zero if there is none
+	retryAt   time.Time // when to send the next request
+	retries   int       // since askedAt
+
+	// Since askedAt, the node has probed or responded on a connection, or a block has been found on another path.
+	usesConnection, mayBeBlocked bool
+
+	// The latest probe that the node has sent each way, while this node owes it a response.
+	owedByDatagram, owedByConnection probe
+
+	sent     probe // the latest probe of this node's own that went as a datagram, until its ack arrives
+	sentAt   time.Time
+	unacked  []byte // its packet, until it is acknowledged or repeated
+	resentAt time.Time
+	relays   bool // the next ping is on behalf of another node
+}
+
+// probe identifies a ping, or a request for an indirect one. The zero value is none.
+type probe struct {
+	seq uint32
+	ok  bool
+}
+
+// chooseWay returns the way of a packet. responds is the probe to which the packet responds, if any, and fits reports whether its
+// messages fit into datagrams.
+func chooseWay(p path, responds probe, fits bool) way {
+	switch {
+	case p.barred || !fits:
+		return byConnection
+
+	// A response takes the way of its probe, because the prober knows best which one works.
+	case responds.ok && responds == p.owedByConnection:
+		return byConnection
+	case responds.ok && responds == p.owedByDatagram:
+		return byDatagram
+
+	case p.proven:
+		return byDatagram
+	}
+	return byConnection
+}
+
+// isOverdue reports whether a proven path has owed a receipt for too long.
+func (p *path) isOverdue(now time.Time, overloaded bool) bool {
+	limit := silenceLimit
+	if (p.usesConnection || p.mayBeBlocked) && !overloaded {
+		limit = blockedLimit
+	}
+	return p.proven && !p.askedAt.IsZero() && now.Sub(p.askedAt) >= limit
+}
+
+// isUntried reports whether the first receipt may simply not have arrived yet.
+func (p *path) isUntried(now time.Time) bool {
+	return p.receiptAt.IsZero() && (p.askedAt.IsZero() || now.Sub(p.askedAt) < silenceLimit)
+}
+
+// needsRequest reports whether a request for a receipt is to be sent by itself.
+func (p *path) needsRequest(now time.Time) bool {
+	awaitsReceipt := !p.proven || !p.askedAt.IsZero()
+	return awaitsReceipt && !p.barred && !now.Before(p.retryAt)
+}
+
+// noteRequest records that a receipt is being requested.
+func (p *path) noteRequest(now time.Time) {
+	if p.askedAt.IsZero() {
+		p.askedAt = now
+	}
+
+	wait := firstRetry
+	if !p.proven {
+		wait = min(firstRetry<<min(p.retries, 10), lastRetry)
+		p.retries++
+	}
+	p.retryAt = now.Add(wait)
+}
+
+// noteReceipt records that the node has received a datagram. However late the receipt is, it shows that the path works.
+func (p *path) noteReceipt(now time.Time) {
+	p.proven = true
+	p.receiptAt = now
+	p.askedAt = time.Time{}
+	p.retryAt = time.Time{}
+	p.retries = 0
+	p.usesConnection = false
+	p.mayBeBlocked = false
+}

@@ -71,7 +71,7 @@ func clusterFields() []Field {
 		{Key: "cluster.extra_networks", Flag: "extra-network", Env: "USHER_EXTRA_NETWORKS", Value: "CIDR", Multiple: true,
 			Help:    "network that may connect to the cluster port although the setting cluster.allow_networks lacks it; may be repeated",
 			pointer: func(c *Config) any { return &c.Cluster.ExtraNetworks }},
-		{Key: "cluster.tcp_only", Flag: "tcp-only", Env: "USHER_TCP_ONLY",
+		{Key: "cluster.tcp_only", Flag: "tcp-only", Env: "USHER_TCP_ONLY", Value: "true|false",
 			Help:    "gossip without UDP, which a cluster of 32 nodes or more otherwise uses where it works",
 			pointer: func(c *Config) any { return &c.Cluster.TCPOnly }},
 		{Key: "cluster.election_timeout", Flag: "election-timeout", Env: "USHER_ELECTION_TIMEOUT", Value: "DURATION", Hidden: true,

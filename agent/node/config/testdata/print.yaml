@@ -12,6 +12,7 @@ cluster:
   secret_file: ""
   bootstrap: ""
   extra_networks: []
+  tcp_only: false
 door:
   listen: :8080
   public_name: ""

@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -73,9 +74,21 @@ func (m *Membership) runDatagrams(ctx context.Context) {
 	defer paths.activate(false)
 	for ctx.Err() == nil {
 		paths.activate(m.cfg.WantsDatagrams())
-		paths.maintain(peer.Unreachable(m.Peers()))
-		await(ctx, cadence.Next(maintainEvery), paths.due)
+		peers := m.Peers()
+		paths.maintain(peers, m.barred(peers))
+		await(ctx, time.After(maintainEvery), paths.due)
 	}
+}
+
+// barred returns the nodes that the leader cannot reach by TCP, except those that are known to be merely slow. What other nodes report
+// does not count, because one broken pair would make every node dial the leader.
+func (m *Membership) barred(peers []peer.Peer) (ids []peer.ID) {
+	for _, p := range peers {
+		if len(p.Load.Unreachable) > 0 && m.cfg.Leads(p.ID) {
+			ids = slices.Clone(p.Load.Unreachable)
+		}
+	}
+	return slices.DeleteFunc(ids, m.cfg.Delayed)
 }
 
 // awaitDatagrams returns the function that serves the UDP port, or nil if datagrams are off or ctx has ended.
@@ -155,6 +168,15 @@ func (t *transport) receiveDatagram(from peer.ID, boot uint64, payload []byte) {
 // split returns packets for datagrams that hold the messages of a packet, in their order. It returns false if one is too large.
 func split(packet []byte) (parts [][]byte, fits bool) {
 	return pack(messagesIn(packet), maxPart)
+}
+
+// isTooLarge reports whether a packet has a message that fits into no datagram.
+func isTooLarge(packet []byte) bool {
+	if len(packet) <= maxPart {
+		return false
+	}
+	_, fits := split(packet)
+	return !fits
 }
 
 // notProbe is the kind of a packet that is no part of a probe.

@@ -176,7 +176,8 @@ func (b udpBlock) filter(c *cluster, rng *mathrand.Rand) udpFilter {
 	}
 }
 
-// TestBlockedUDPFailsNoNode draws the nodes that a block affects, and whether it exists from the start or begins later.
+// TestBlockedUDPFailsNoNode draws the nodes that a block affects, whether it exists from the start or begins later, and a
+// real failure during it.
 func TestBlockedUDPFailsNoNode(t *testing.T) {
 	blocks := len(udpBlocks())
 	for seed := range testtier.Size(blocks, 8*blocks) {
@@ -199,15 +200,91 @@ func TestBlockedUDPFailsNoNode(t *testing.T) {
 				}
 				c.watch(time.Duration(len(c.nodes)+30)*time.Second, 10*time.Second)
 
+				c.loseANode(rng)
+
 				c.net.SetDatagramFilter(nil)
 				c.awaitDatagrams()
-				c.watch(5*time.Second, 0)
 			})
 		})
 	}
 }
 
-func TestBlockInACalmClusterCausesNoSuspicionAndLosesNoNews(t *testing.T) {
+// loseANode kills or isolates a random node, waits until all others list it as failed, and brings it back.
+func (c *cluster) loseANode(rng *mathrand.Rand) {
+	c.t.Helper()
+	lost, isKilled := c.nodes[rng.IntN(len(c.nodes))], rng.IntN(2) == 0
+	if isKilled {
+		lost.kill()
+	} else {
+		c.net.Isolate(lost.host)
+	}
+	c.within(c.failureLimit(), "all list the node as failed", func() bool {
+		return !slices.ContainsFunc(c.nodes, func(nd *node) bool { return nd != lost && nd.status(lost) != peer.StatusFailed })
+	})
+
+	if isKilled {
+		lost.boot++
+		lost.start()
+	}
+	c.net.HealAll()
+	c.settle()
+}
+
+func TestNodeThatTheLeaderReportsIsJudgedByItsConnections(t *testing.T) {
+	udpBubble(t, 10, nil, func(c *cluster) {
+		c.awaitDatagrams()
+		reporter, slow := c.nodes[0], c.nodes[1]
+		reporter.m.Report(peer.Load{Unreachable: []peer.ID{slow.id}})
+		c.watch(5*time.Second, 0)
+		c.awaitDatagrams() // A follower's report does not count.
+
+		// A node whose TCP works after all stays alive, also across a restart.
+		for _, nd := range c.nodes {
+			nd.allLead.Store(true)
+		}
+		c.within(2*maintainEvery, "the node is barred", func() bool { return slices.Contains(reporter.m.Ways().ByConnection, slow.id) })
+		slow.kill()
+		slow.boot++
+		slow.start()
+		c.settle()
+		c.watch(20*time.Second, 5*time.Second)
+
+		// Without TCP it fails, and takes no other node with it.
+		c.net.FilterTCP(slow.host, true)
+		c.within(c.failureLimit(), "the failure", func() bool { return reporter.status(slow) == peer.StatusFailed })
+		for _, p := range reporter.m.Peers() {
+			if p.ID != slow.id && p.Status == peer.StatusFailed {
+				t.Errorf("%s is listed as failed, want only %s", p.Name, slow.host.Name())
+			}
+		}
+		c.net.HealAll()
+	})
+}
+
+func TestReportThatFitsNoDatagramKeepsItsConnections(t *testing.T) {
+	udpBubble(t, 10, nil, func(c *cluster) {
+		c.awaitDatagrams()
+		var documents []string
+		for i := range 40 {
+			documents = append(documents, fmt.Sprintf("%060d", i))
+		}
+
+		dials := 0
+		for round := range 3 {
+			dials = c.packetDials()
+			c.nodes[0].m.Report(peer.Load{Engines: []peer.EngineLoad{{Name: "e", Sessions: round, Documents: documents}}})
+			c.watch(4*surplusIdle, 0)
+			if p, _ := c.nodes[5].m.Peer(c.nodes[0].id); len(p.Load.Engines) != 1 || p.Load.Engines[0].Sessions != round {
+				t.Fatalf("round %d: another node has the load %+v, want the large report", round, p.Load)
+			}
+		}
+		if got := c.packetDials() - dials; got >= len(c.nodes) {
+			t.Errorf("the third large report cost %d dials, want the ring's connections to be kept", got)
+		}
+	})
+}
+
+func TestBlockInACalmClusterCausesNoSuspicionAndEndsAllProofs(t *testing.T) {
 	udpBubble(t, 10, nil, func(c *cluster) {
 		c.awaitDatagrams()
 		time.Sleep(2 * overloadLasts)
@@ -373,7 +450,7 @@ func TestFailuresAndHealingAreNoticedAsFastWithDatagrams(t *testing.T) {
 
 	median := func(all []time.Duration) time.Duration { return slices.Sorted(slices.Values(all))[len(all)/2] }
 	t.Logf("failed after %v and %v, healed after %v and %v", median(failed[0]), median(failed[1]), median(healed[0]), median(healed[1]))
-	checkMedian(t, "noticing a failure", failed[1], 2*median(failed[0]))
+	checkMedian(t, "noticing a failure", failed[1], median(failed[0])+3*probeInterval) // The first probe comes at a random time.
 	checkMedian(t, "healing", healed[1], median(healed[0])+joinInterval)
 }
 
@@ -388,7 +465,8 @@ func TestChoiceOfWay(t *testing.T) {
 		"unproven":                    {path{}, probe{}, true, byConnection},
 		"proven":                      {path{proven: true}, probe{}, true, byDatagram},
 		"too large":                   {path{proven: true}, probe{}, false, byConnection},
-		"unreachable by TCP":          {path{proven: true, barred: true, owedByDatagram: seven}, seven, true, byConnection},
+		"unreachable by TCP":          {path{proven: true, barred: true}, probe{}, true, byConnection},
+		"response to such a node":     {path{proven: true, barred: true, owedByDatagram: seven}, seven, true, byDatagram},
 		"response to a connection":    {path{proven: true, owedByConnection: seven}, seven, true, byConnection},
 		"response to a datagram":      {path{owedByDatagram: seven}, seven, true, byDatagram},
 		"response to a repeated ping": {path{proven: true, owedByDatagram: seven, owedByConnection: seven}, seven, true, byConnection},

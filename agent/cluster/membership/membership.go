@@ -82,9 +82,15 @@ func Open(cfg Config) (_ *Membership, err error) {
 	m.reports = newReports(cfg, func() int { return int(m.alive.Load()) }, metrics)
 	m.publish([]peer.Peer{m.selfPeer()})
 	m.transport = openTransport(cfg, m.addresses, metrics, m.noteGossip)
+	onJoin := func(id peer.ID, boot uint64) {
+		if id != cfg.Self {
+			m.transport.paths.meet(id, boot)
+		}
+		m.noteJoin(id, boot)
+	}
 	d := &delegate{
 		self: cfg.Self, boot: cfg.Boot, meta: encodeMeta(localMeta(cfg)), addresses: m.addresses, reports: m.reports,
-		onChange: m.noteChange, onJoin: m.noteJoin, onFailedProbe: m.repairAfterProbe, now: cfg.Now, log: cfg.Log,
+		onChange: m.noteChange, onJoin: onJoin, onFailedProbe: m.repairAfterProbe, now: cfg.Now, log: cfg.Log,
 	}
 	if m.list, err = memberlist.Create(memberlistConfig(cfg, m.transport, d)); err != nil {
 		return nil, fmt.Errorf("open membership: %w", errors.Join(err, m.transport.Shutdown(), metrics.Close()))

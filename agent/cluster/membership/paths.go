@@ -96,6 +96,11 @@ func (ps *paths) trySend(to peer.ID, boot uint64, packet []byte) bool {
 	isOwnProbe := kind == typePing && !p.relays
 	p.relays = p.relays && kind != typePing
 
+	// A barred node gets its acks, or it would suspect healthy nodes. With the news in them, it could refute its failure without TCP.
+	if p.barred && responds.ok {
+		packet = messagesIn(packet)[0]
+	}
+
 	parts, fits := split(packet)
 	if chooseWay(*p, responds, fits) == byConnection {
 		// A probe that was repeated on a connection gets one response each way.
@@ -130,14 +135,12 @@ func (ps *paths) trySend(to peer.ID, boot uint64, packet []byte) bool {
 // awaitAck repeats a probe on a connection if its ack is late, so that a new block causes no suspicion. While acks are late anyway, that
 // is left to probeFailed, because it would dial for most probes. The caller holds mu.
 func (ps *paths) awaitAck(to peer.ID, p *path, seq probe, ping []byte, now time.Time) {
-	p.sent = seq
-	p.sentAt = now
-	p.unacked = ping
+	p.own = ownProbe{probe: seq, packet: ping, sentAt: now, wasLate: p.own.wasLate}
 
 	time.AfterFunc(resendAfter, func() {
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
-		if p.sent == seq && !ps.isOverloaded(time.Now()) {
+		if p.own.probe == seq && !p.own.wasLate && !ps.isOverloaded(time.Now()) {
 			ps.resendProbe(to, p)
 		}
 	})
@@ -153,10 +156,10 @@ func (ps *paths) probeFailed(id peer.ID) {
 }
 
 func (ps *paths) resendProbe(to peer.ID, p *path) {
-	if p.unacked != nil {
-		ps.resend(to, p.unacked)
-		p.unacked = nil
-		p.resentAt = time.Now()
+	if p.own.packet != nil {
+		ps.resend(to, p.own.packet)
+		p.own.packet = nil
+		p.own.resentAt = time.Now()
 	}
 }
 
@@ -165,9 +168,8 @@ func (ps *paths) receive(from peer.ID, boot uint64, payload []byte) (packet []by
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 
-	// A barred node would suspect nodes whose refutations it cannot get.
 	p := ps.pathTo(from, boot)
-	if len(payload) == 0 || p == nil || p.barred {
+	if len(payload) == 0 || p == nil {
 		return nil
 	}
 	flags, packet := payload[0], payload[1:]
@@ -186,10 +188,9 @@ func (ps *paths) receive(from peer.ID, boot uint64, payload []byte) (packet []by
 		ps.acknowledge(from, p, now)
 	}
 
-	if kind, seq := ps.noteProbe(packet, &p.owedByDatagram); kind == typeAck && seq == p.sent {
-		p.sent = probe{}
-		p.unacked = nil
-		if now.Sub(p.sentAt) >= resendAfter {
+	if kind, seq := ps.noteProbe(packet, &p.owedByDatagram); kind == typeAck && seq == p.own.probe {
+		p.own = ownProbe{wasLate: now.Sub(p.own.sentAt) >= resendAfter}
+		if p.own.wasLate {
 			ps.lateAt = now
 		}
 	}
@@ -228,7 +229,7 @@ func (ps *paths) noteConnection(from peer.ID, packet []byte) {
 	}
 
 	// If the same probe gets no ack by datagram and a prompt one on a connection, the cause is no overload.
-	if kind == typeAck && seq == p.sent && now.Sub(p.resentAt) < resendAfter {
+	if kind == typeAck && seq == p.own.probe && now.Sub(p.own.resentAt) < resendAfter {
 		ps.lateAt = time.Time{}
 	}
 }
@@ -255,8 +256,8 @@ func (ps *paths) request(to peer.ID, p *path, now time.Time) {
 	ps.send(to, p.boot, []byte{flagRequest})
 }
 
-// maintain gives up the paths whose receipts are overdue, and sends the requests that are due. unreachable lists the nodes to bar.
-func (ps *paths) maintain(unreachable []peer.ID) {
+// maintain gives up the paths whose receipts are overdue, and sends the requests that are due. peers must be sorted.
+func (ps *paths) maintain(peers []peer.Peer, barred []peer.ID) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if !ps.active {
@@ -265,7 +266,10 @@ func (ps *paths) maintain(unreachable []peer.ID) {
 
 	now, foundBlock := time.Now(), false
 	for id, p := range ps.byNode {
-		p.barred = slices.Contains(unreachable, id)
+		listed, isListed := findPeer(peers, id)
+		p.isGone = isListed && listed.Boot == p.boot && !isMember(listed)
+		p.barred = slices.Contains(barred, id)
+
 		if p.isOverdue(now, ps.isOverloaded(now)) {
 			p.proven = false
 			foundBlock = foundBlock || p.usesConnection
@@ -311,18 +315,17 @@ func (ps *paths) isProven(id peer.ID) bool {
 	return p != nil && p.proven && !p.barred
 }
 
-// substitute returns the node that gets the news which memberlist has addressed to a random one. That is the chosen node itself, unless
-// it is so new that it would have to be dialed just before its path is proven.
+// substitute returns the node that gets the news which memberlist has addressed to a random one. See path.isWorthNoDial.
 func (ps *paths) substitute(id peer.ID, boot uint64) (peer.ID, uint64) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if p := ps.byNode[id]; !ps.active || p == nil || !p.isUntried(time.Now()) {
+	if p := ps.byNode[id]; !ps.active || p == nil || !p.isWorthNoDial(time.Now()) {
 		return id, boot
 	}
 
 	var proven []peer.ID
 	for other, p := range ps.byNode {
-		if p.proven && !p.barred {
+		if p.proven && !p.barred && !p.isGone {
 			proven = append(proven, other)
 		}
 	}

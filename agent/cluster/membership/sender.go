@@ -36,6 +36,8 @@ type sender struct {
 	retryAt time.Time
 	frames  []byte
 
+	hasLarge bool // a packet has come here that does not fit into datagrams, so others will
+
 	firstDoubt, lastDoubt time.Time // of the current series of repairs
 }
 
@@ -56,7 +58,7 @@ func (s *sender) idleTimeout() time.Duration {
 	switch {
 	case !s.pool.large.Load():
 		return idleTimeout
-	case s.kept && !s.pool.usesDatagrams(s.to.id):
+	case s.kept && (s.hasLarge || !s.pool.usesDatagrams(s.to.id)):
 		return keptIdle
 	}
 	return surplusIdle
@@ -134,6 +136,7 @@ func (s *sender) write(items []item) (lost string) {
 	for _, it := range items {
 		if it.packet != nil {
 			s.frames = appendFrame(s.frames, it.packet)
+			s.hasLarge = s.hasLarge || isTooLarge(it.packet)
 		}
 	}
 	if len(s.frames) == 0 {

@@ -77,10 +77,6 @@ func (m *Membership) noteChange() {
 
 // noteJoin is called when memberlist lists a node as alive that it did not list before.
 func (m *Membership) noteJoin(id peer.ID, boot uint64) {
-	if id != m.cfg.Self {
-		m.transport.paths.meet(id, boot)
-	}
-
 	// Users may be waiting for a node that returns. Nobody waits for a new one, so a large cluster lists several at a time.
 	_, isKnown := m.Peer(id)
 	returns := isKnown || boot > 1

@@ -133,10 +133,8 @@ func (t *transport) send(to endpoint, boot uint64, packet []byte) error {
 	id, isNews := to.id, isOnlyNews(packet)
 	if isNews {
 		id, boot = t.paths.substitute(id, boot)
-	}
 
-	// Until a new block is certain, suspicions and their refutations take both ways.
-	if isNews {
+		// Until a new block is certain, news takes both ways, so that suspicions and their refutations arrive.
 		for _, doubted := range t.paths.doubted() {
 			t.sendOnConnection(doubted, packet)
 		}

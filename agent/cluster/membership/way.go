@@ -41,7 +41,8 @@ const (
 type path struct {
 	boot   uint64
 	proven bool // a datagram has gone there and one has come back, and no receipt has been overdue since
-	barred bool // the cluster cannot reach the node by TCP, so datagrams must not hide that
+	barred bool // the leader cannot reach the node by TCP, and datagrams must not hide that
+	isGone bool // gossip lists the node as failed or left
 
 	receiptAt time.Time // when the last receipt arrived
 	askedAt   time.Time // when the oldest unanswered request for a receipt was sent; zero if there is none
@@ -54,11 +55,16 @@ type path struct {
 	// The latest probe that the node has sent each way, while this node owes it a response.
 	owedByDatagram, owedByConnection probe
 
-	sent     probe // the latest probe of this node's own that went as a datagram, until its ack arrives
-	sentAt   time.Time
-	unacked  []byte // its packet, until it is acknowledged or repeated
-	resentAt time.Time
-	relays   bool // the next ping is on behalf of another node
+	own    ownProbe
+	relays bool // the next ping is on behalf of another node
+}
+
+// ownProbe is this node's latest probe of another one that went as a datagram.
+type ownProbe struct {
+	probe                   // zero once its ack has arrived by datagram
+	packet           []byte // nil once it has been acknowledged or repeated
+	sentAt, resentAt time.Time
+	wasLate          bool // the ack of the one before came after resendAfter
 }
 
 // probe identifies a ping, or a request for an indirect one. The zero value is none.
@@ -71,7 +77,7 @@ type probe struct {
 // messages fit into datagrams.
 func chooseWay(p path, responds probe, fits bool) way {
 	switch {
-	case p.barred || !fits:
+	case !fits:
 		return byConnection
 
 	// A response takes the way of its probe, because the prober knows best which one works.
@@ -80,7 +86,7 @@ func chooseWay(p path, responds probe, fits bool) way {
 	case responds.ok && responds == p.owedByDatagram:
 		return byDatagram
 
-	case p.proven:
+	case p.proven && !p.barred:
 		return byDatagram
 	}
 	return byConnection
@@ -95,15 +101,17 @@ func (p *path) isOverdue(now time.Time, overloaded bool) bool {
 	return p.proven && !p.askedAt.IsZero() && now.Sub(p.askedAt) >= limit
 }
 
-// isUntried reports whether the first receipt may simply not have arrived yet.
-func (p *path) isUntried(now time.Time) bool {
-	return p.receiptAt.IsZero() && (p.askedAt.IsZero() || now.Sub(p.askedAt) < silenceLimit)
+// isWorthNoDial reports whether news is better sent to another node than on a new connection to this one. Its first receipt may be on
+// its way, or it may be too slow for the leader.
+func (p *path) isWorthNoDial(now time.Time) bool {
+	isUntried := p.receiptAt.IsZero() && (p.askedAt.IsZero() || now.Sub(p.askedAt) < silenceLimit)
+	return isUntried || p.proven && p.barred
 }
 
 // needsRequest reports whether a request for a receipt is to be sent by itself.
 func (p *path) needsRequest(now time.Time) bool {
 	awaitsReceipt := !p.proven || !p.askedAt.IsZero()
-	return awaitsReceipt && !p.barred && !now.Before(p.retryAt)
+	return awaitsReceipt && !p.isGone && !now.Before(p.retryAt)
 }
 
 // noteRequest records that a receipt is being requested.

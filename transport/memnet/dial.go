@@ -72,7 +72,7 @@ func (h *Host) connect(network, addr string) (c *conn, changed <-chan struct{}, 
 	if err != nil {
 		return nil, nil, opError("dial", network, nil, at, err)
 	}
-	if to == nil || n.blocked(h, to) || n.blocked(to, h) || filtered(h, to) {
+	if to == nil || n.conditions(h, to)[0].cut || n.conditions(h, to)[1].cut {
 		// The dial waits for a change in the network, because packets to a blocked or unassigned address are dropped, not refused.
 		return nil, n.changed, nil
 	}

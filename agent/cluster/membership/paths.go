@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -30,6 +31,8 @@ type paths struct {
 	byNode  map[peer.ID]*path
 	lateAt  time.Time // when an ack last arrived after resendAfter
 	sweptAt time.Time
+
+	firstAskedAt time.Time // when this node first requested a receipt
 }
 
 // pathTo returns the path to a boot of a node, or nil if a later boot is known. The caller holds mu.
@@ -252,6 +255,7 @@ func (ps *paths) noteProbe(packet []byte, owed *probe) (kind byte, seq probe) {
 
 // request asks a node for a receipt. The caller holds mu.
 func (ps *paths) request(to peer.ID, p *path, now time.Time) {
+	ps.firstAskedAt = cmp.Or(ps.firstAskedAt, now)
 	p.noteRequest(now)
 	ps.send(to, p.boot, []byte{flagRequest})
 }
@@ -315,12 +319,14 @@ func (ps *paths) isProven(id peer.ID) bool {
 	return p != nil && p.proven && !p.barred
 }
 
-// substitute returns the node that gets the news which memberlist has addressed to a random one. See path.isWorthNoDial.
-func (ps *paths) substitute(id peer.ID, boot uint64) (peer.ID, uint64) {
+// substitute returns the node that gets the news which memberlist has addressed to a random one; see path.isWorthNoDial. It returns
+// false if the news is better not sent.
+func (ps *paths) substitute(id peer.ID, boot uint64) (peer.ID, uint64, bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if p := ps.byNode[id]; !ps.active || p == nil || !p.isWorthNoDial(time.Now()) {
-		return id, boot
+	now, chosen := time.Now(), ps.byNode[id]
+	if !ps.active || chosen == nil || !chosen.isWorthNoDial(now) {
+		return id, boot, true
 	}
 
 	var proven []peer.ID
@@ -329,18 +335,25 @@ func (ps *paths) substitute(id peer.ID, boot uint64) (peer.ID, uint64) {
 			proven = append(proven, other)
 		}
 	}
-	if len(proven) < minRecipients {
-		return id, boot
+	if len(proven) > 0 {
+		id = proven[rand.IntN(len(proven))]
+		return id, ps.byNode[id].boot, true
 	}
 
-	id = proven[rand.IntN(len(proven))]
-	return id, ps.byNode[id].boot
+	// A node that has just started would dial fifteen nodes a second, to repeat what its first exchange of states has told it or its partner.
+	awaitsFirstProof := ps.firstAskedAt.IsZero() || now.Sub(ps.firstAskedAt) < firstProofWithin
+	return id, boot, !awaitsFirstProof
 }
 
 // doubted returns the nodes that seem to get this node's packets only on a connection, although their paths still count as proven.
 func (ps *paths) doubted() (ids []peer.ID) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+
+	// In a busy cluster, the cause is usually that the node's own proof is late.
+	if ps.isOverloaded(time.Now()) {
+		return nil
+	}
 	for id, p := range ps.byNode {
 		if p.proven && p.usesConnection {
 			ids = append(ids, id)

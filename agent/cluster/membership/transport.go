@@ -132,7 +132,11 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 func (t *transport) send(to endpoint, boot uint64, packet []byte) error {
 	id, isNews := to.id, isOnlyNews(packet)
 	if isNews {
-		id, boot = t.paths.substitute(id, boot)
+		var isWanted bool
+		id, boot, isWanted = t.paths.substitute(id, boot)
+		if !isWanted {
+			return nil
+		}
 
 		// Until a new block is certain, news takes both ways, so that suspicions and their refutations arrive.
 		for _, doubted := range t.paths.doubted() {

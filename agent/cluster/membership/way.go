@@ -32,6 +32,9 @@ const (
 	resendAfter   = 250 * time.Millisecond
 	overloadLasts = 5 * time.Second
 
+	// firstProofWithin is how long a node that has no proof at all sends no news, in the hope of one.
+	firstProofWithin = time.Second
+
 	// A request for a receipt is repeated after firstRetry. On an unproven path, that doubles up to lastRetry.
 	firstRetry = time.Second
 	lastRetry  = 2 * time.Minute

@@ -195,7 +195,8 @@ func TestBlockedUDPFailsNoNode(t *testing.T) {
 			udpBubble(t, testtier.Size(10, DatagramsFrom), prepare, func(c *cluster) {
 				if !fromStart {
 					c.awaitDatagrams()
-					time.Sleep(time.Duration(rng.Int64N(int64(2 * overloadLasts)))) // At first, nodes assume an overload.
+					c.overloadBriefly()
+					time.Sleep(time.Duration(rng.Int64N(int64(2 * overloadLasts))))
 					begin(c)
 				}
 				c.watch(time.Duration(len(c.nodes)+30)*time.Second, 10*time.Second)
@@ -207,6 +208,13 @@ func TestBlockedUDPFailsNoNode(t *testing.T) {
 			})
 		})
 	}
+}
+
+// overloadBriefly makes acks late, but fails no probe.
+func (c *cluster) overloadBriefly() {
+	c.net.SetDelay(resendAfter * 3 / 5)
+	time.Sleep(3 * probeInterval)
+	c.net.SetDelay(time.Millisecond)
 }
 
 // loseANode kills or isolates a random node, waits until all others list it as failed, and brings it back.
@@ -455,24 +463,29 @@ func TestFailuresAndHealingAreNoticedAsFastWithDatagrams(t *testing.T) {
 }
 
 func TestChoiceOfWay(t *testing.T) {
-	seven, eight := probe{7, true}, probe{8, true}
+	seven, eight, now := probe{7, true}, probe{8, true}, time.Now()
+	ordinary, response := sending{fits: true}, sending{fits: true, responds: seven}
+	busy, busyProbe := sending{fits: true, isBusy: true, now: now}, sending{fits: true, isBusy: true, isOwnProbe: true, now: now}
+
 	for name, c := range map[string]struct {
-		path     path
-		responds probe
-		fits     bool
-		want     way
+		path    path
+		sending sending
+		want    way
 	}{
-		"unproven":                    {path{}, probe{}, true, byConnection},
-		"proven":                      {path{proven: true}, probe{}, true, byDatagram},
-		"too large":                   {path{proven: true}, probe{}, false, byConnection},
-		"unreachable by TCP":          {path{proven: true, barred: true}, probe{}, true, byConnection},
-		"response to such a node":     {path{proven: true, barred: true, owedByDatagram: seven}, seven, true, byDatagram},
-		"response to a connection":    {path{proven: true, owedByConnection: seven}, seven, true, byConnection},
-		"response to a datagram":      {path{owedByDatagram: seven}, seven, true, byDatagram},
-		"response to a repeated ping": {path{proven: true, owedByDatagram: seven, owedByConnection: seven}, seven, true, byConnection},
-		"response to another probe":   {path{proven: true, owedByConnection: seven}, eight, true, byDatagram},
+		"unproven":                    {path{}, ordinary, byConnection},
+		"proven":                      {path{proven: true}, ordinary, byDatagram},
+		"too large":                   {path{proven: true}, sending{}, byConnection},
+		"unreachable by TCP":          {path{proven: true, barred: true}, ordinary, byConnection},
+		"response to such a node":     {path{proven: true, barred: true, owedByDatagram: seven}, response, byDatagram},
+		"response to a connection":    {path{proven: true, owedByConnection: seven}, response, byConnection},
+		"response to a datagram":      {path{owedByDatagram: seven}, response, byDatagram},
+		"response to a repeated ping": {path{proven: true, owedByDatagram: seven, owedByConnection: seven}, response, byConnection},
+		"response to another probe":   {path{proven: true, owedByConnection: eight}, response, byDatagram},
+		"untried in a busy cluster":   {path{askedAt: now}, busy, byDatagram},
+		"a probe there":               {path{askedAt: now}, busyProbe, byConnection},
+		"blocked in a busy cluster":   {path{askedAt: now.Add(-silenceLimit)}, busy, byConnection},
 	} {
-		if got := chooseWay(c.path, c.responds, c.fits); got != c.want {
+		if got := chooseWay(c.path, c.sending); got != c.want {
 			t.Errorf("%s: the way is %s, want %s", name, got, c.want)
 		}
 	}

@@ -29,7 +29,7 @@ type paths struct {
 	mu      sync.Mutex
 	active  bool // datagrams may be sent
 	byNode  map[peer.ID]*path
-	lateAt  time.Time // when an ack last arrived after resendAfter
+	lateAt  time.Time // when an ack or a first receipt last arrived after resendAfter
 	sweptAt time.Time
 
 	firstAskedAt time.Time // when this node first requested a receipt
@@ -61,7 +61,6 @@ func (ps *paths) activate(on bool) {
 	}
 
 	ps.active = on
-	ps.lateAt = time.Now() // A cluster is busiest while nodes start and join.
 	for _, p := range ps.byNode {
 		*p = path{boot: p.boot} // Old proofs say nothing.
 	}
@@ -105,7 +104,8 @@ func (ps *paths) trySend(to peer.ID, boot uint64, packet []byte) bool {
 	}
 
 	parts, fits := split(packet)
-	if chooseWay(*p, responds, fits) == byConnection {
+	now := time.Now()
+	if chooseWay(*p, sending{responds, fits, isOwnProbe, ps.isOverloaded(now), now}) == byConnection {
 		// A probe that was repeated on a connection gets one response each way.
 		if kind == typeAck && responds == p.owedByConnection {
 			p.owedByConnection = probe{}
@@ -113,7 +113,6 @@ func (ps *paths) trySend(to peer.ID, boot uint64, packet []byte) bool {
 		return false
 	}
 
-	now := time.Now()
 	flags := byte(0)
 	switch {
 	case responds.ok && responds == p.owedByDatagram:
@@ -182,10 +181,7 @@ func (ps *paths) receive(from peer.ID, boot uint64, payload []byte) (packet []by
 
 	now := time.Now()
 	if flags&flagReceipt != 0 {
-		if !p.proven {
-			ps.onProof(from)
-		}
-		p.noteReceipt(now)
+		ps.noteReceipt(from, p, now)
 	}
 	if flags&flagRequest != 0 {
 		ps.acknowledge(from, p, now)
@@ -198,6 +194,17 @@ func (ps *paths) receive(from peer.ID, boot uint64, payload []byte) (packet []by
 		}
 	}
 	return packet
+}
+
+// noteReceipt proves a path, or keeps it proven. The caller holds mu.
+func (ps *paths) noteReceipt(from peer.ID, p *path, now time.Time) {
+	if !p.proven {
+		ps.onProof(from)
+		if !p.askedAt.IsZero() && now.Sub(p.lastAskedAt) >= resendAfter {
+			ps.lateAt = now
+		}
+	}
+	p.noteReceipt(now)
 }
 
 // acknowledge sends a receipt. If this node needs one too, it asks in the same datagram. The caller holds mu.

@@ -28,7 +28,7 @@ const (
 	blockedLimit = 2 * time.Second
 
 	// resendAfter is how long a probe waits for its ack before it is repeated on a connection, which leaves time for the handshake. A
-	// later ack is evidence of overload, which counts for overloadLasts.
+	// later ack or first receipt is evidence of overload, which counts for overloadLasts.
 	resendAfter   = 250 * time.Millisecond
 	overloadLasts = 5 * time.Second
 
@@ -47,10 +47,11 @@ type path struct {
 	barred bool // the leader cannot reach the node by TCP, and datagrams must not hide that
 	isGone bool // gossip lists the node as failed or left
 
-	receiptAt time.Time // when the last receipt arrived
-	askedAt   time.Time // when the oldest unanswered request for a receipt was sent; zero if there is none
-	retryAt   time.Time // when to send the next request
-	retries   int       // since askedAt
+	receiptAt   time.Time // when the last receipt arrived
+	askedAt     time.Time // when the oldest unanswered request for a receipt was sent; zero if there is none
+	lastAskedAt time.Time
+	retryAt     time.Time // when to send the next request
+	retries     int       // since askedAt
 
 	// Since askedAt, the node has probed or responded on a connection, or a block has been found on another path.
 	usesConnection, mayBeBlocked bool
@@ -76,23 +77,42 @@ type probe struct {
 	ok  bool
 }
 
-// chooseWay returns the way of a packet. responds is the probe to which the packet responds, if any, and fits reports whether its
-// messages fit into datagrams.
-func chooseWay(p path, responds probe, fits bool) way {
+// sending describes a packet that is to be sent.
+type sending struct {
+	responds   probe // the probe to which it responds, if any
+	fits       bool  // its messages fit into datagrams
+	isOwnProbe bool  // its loss would cause a suspicion
+	isBusy     bool  // the cluster is overloaded, which a receipt or an ack by datagram has shown
+	now        time.Time
+}
+
+// chooseWay returns the way of a packet.
+func chooseWay(p path, s sending) way {
 	switch {
-	case !fits:
+	case !s.fits:
 		return byConnection
 
 	// A response takes the way of its probe, because the prober knows best which one works.
-	case responds.ok && responds == p.owedByConnection:
+	case s.responds.ok && s.responds == p.owedByConnection:
 		return byConnection
-	case responds.ok && responds == p.owedByDatagram:
+	case s.responds.ok && s.responds == p.owedByDatagram:
 		return byDatagram
 
-	case p.proven && !p.barred:
+	case p.barred:
+		return byConnection
+	case p.proven:
+		return byDatagram
+
+	// When all nodes start, the first receipts take seconds, and handshakes would delay them further. Other nodes repeat what is lost.
+	case s.isBusy && !s.isOwnProbe && p.isUntried(s.now):
 		return byDatagram
 	}
 	return byConnection
+}
+
+// isUntried reports whether the first receipt may simply not have arrived yet.
+func (p *path) isUntried(now time.Time) bool {
+	return p.receiptAt.IsZero() && (p.askedAt.IsZero() || now.Sub(p.askedAt) < silenceLimit)
 }
 
 // isOverdue reports whether a proven path has owed a receipt for too long.
@@ -107,8 +127,7 @@ func (p *path) isOverdue(now time.Time, overloaded bool) bool {
 // isWorthNoDial reports whether news is better sent to another node than on a new connection to this one. Its first receipt may be on
 // its way, or it may be too slow for the leader.
 func (p *path) isWorthNoDial(now time.Time) bool {
-	isUntried := p.receiptAt.IsZero() && (p.askedAt.IsZero() || now.Sub(p.askedAt) < silenceLimit)
-	return isUntried || p.proven && p.barred
+	return p.isUntried(now) || p.proven && p.barred
 }
 
 // needsRequest reports whether a request for a receipt is to be sent by itself.
@@ -122,6 +141,7 @@ func (p *path) noteRequest(now time.Time) {
 	if p.askedAt.IsZero() {
 		p.askedAt = now
 	}
+	p.lastAskedAt = now
 
 	wait := firstRetry
 	if !p.proven {

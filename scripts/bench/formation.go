@@ -77,8 +77,8 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 			out.goals = append(out.goals, ratio)
 		}
 	}
-	row("formed", ours.formed, theirs.formed, other.formed, 1.4)
-	row("calm after a restart", ours.restarted, theirs.restarted, other.restarted, 1.2)
+	row("formed", ours.formed, theirs.formed, other.formed, 1.5)
+	row("calm after a restart", ours.restarted, theirs.restarted, other.restarted, 2)
 	out.facts, out.tables = []string{fact}, []report.Table{table}
 	if idle != nil {
 		out.tables = append(out.tables, report.Table{

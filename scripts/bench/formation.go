@@ -41,6 +41,7 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 	if s.group > 0 {
 		fact, compare = fmt.Sprintf("in groups of %d, each once the cluster has formed", s.group), false
 	}
+
 	var ours, theirs, other formTimes
 	var idle []idleCost
 	for i := range s.trials {
@@ -61,6 +62,7 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 			return out, err
 		}
 	}
+
 	table := report.Table{Left: 1, Head: []string{fmt.Sprintf("%d agents, seconds until", s.together), "median", "least", "most"}}
 	row := func(name string, ours, theirs, other []float64, limit float64) {
 		table.Rows = append(table.Rows, spread(name+", usher", "%.1f", ours))
@@ -79,6 +81,7 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 	}
 	row("formed", ours.formed, theirs.formed, other.formed, 1.5)
 	row("calm after a restart", ours.restarted, theirs.restarted, other.restarted, 2)
+
 	out.facts, out.tables = []string{fact}, []report.Table{table}
 	if idle != nil {
 		out.tables = append(out.tables, report.Table{

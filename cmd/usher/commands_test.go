@@ -51,7 +51,7 @@ func TestEveryAPICommandSendsExpectedRequestsAndPrintsTheResult(t *testing.T) {
 	f := newFixture(t)
 	// These commands have their own tests.
 	elsewhere := map[string]bool{"setting watch": true, "demo env": true, "app deploy": true, "app rollback": true,
-		"demo keep": true, "audit export": true,
+		"demo keep": true, "demo license": true, "audit export": true,
 		"library prepare": true, "library backup": true, "library restore": true, "snapshot save": true,
 		"snapshot inspect": true, "snapshot restore": true, "import qlikview": true, "import qliksense": true,
 		"demo fill": true, "node restart": true, "service start": true,

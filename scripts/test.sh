@@ -26,7 +26,7 @@ containers    all  the image forms a cluster; backup and recovery with Docker Co
 lab           all  real agents under faults and rolling restarts
 proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors
 address       all  the DNS server behind Unbound, and a floating address with keepalived
-edge          all  two edges in a DMZ, with a firewall, uploads, sign-in, and killed doors and edges
+edge          all  two edges in a DMZ, with a firewall, uploads, outages, sign-in, and killed doors and edges
 applications  all  Jupyter, Shiny and Streamlit behind the doors
 frameworks    all  each kind of app in Chromium, its jobs during deployments and drains, and builds with uv and renv
 qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js
@@ -217,7 +217,7 @@ step_pages() {
   with 'linux root namespaces debootstrap ip micromamba chromium curl jq' ./scripts/e2e/refresh/run.sh
 }
 
-step_balancer() { with 'linux root namespaces debootstrap ip micromamba' ./scripts/e2e/balancer/run.sh; }
+step_balancer() { with 'linux root namespaces debootstrap ip micromamba chromium' ./scripts/e2e/balancer/run.sh; }
 
 step_printed() { with 'linux root namespaces checkout debootstrap dpkg ip curl jq openssl chromium certutil' ./scripts/e2e/printed/run.sh; }
 

@@ -43,6 +43,9 @@ type fakeEngine struct {
 
 	acceptsAgain atomic.Int64 // until when it leaves new connections in its queue, in Unix nanoseconds
 
+	hangsUntil atomic.Int64 // until when it responds to no probe, request or message, in Unix nanoseconds
+	delay      atomic.Int64 // how much longer each probe and request takes, in nanoseconds
+
 	dropsRequests atomic.Bool // only probes get a response
 
 	failWith atomic.Int64 // if nonzero, the status code of every echo response
@@ -153,8 +156,21 @@ func (e *fakeEngine) handler() http.Handler {
 		if e.dropsRequests.Load() && r.URL.Path != "/health" {
 			panic(http.ErrAbortHandler)
 		}
+		if delay := e.delay.Load(); delay > 0 {
+			pause(r.Context(), time.Duration(delay))
+		}
+		e.hang(r.Context())
 		mux.ServeHTTP(w, r)
 	})
+}
+
+// hangFor makes the engine respond to nothing from now on, for some time.
+func (e *fakeEngine) hangFor(d time.Duration) { e.hangsUntil.Store(time.Now().Add(d).UnixNano()) }
+
+func (e *fakeEngine) hang(ctx context.Context) {
+	for ctx.Err() == nil && time.Now().UnixNano() < e.hangsUntil.Load() {
+		pause(ctx, min(time.Second, time.Until(time.Unix(0, e.hangsUntil.Load()))))
+	}
 }
 
 func (e *fakeEngine) echo(w http.ResponseWriter, r *http.Request) {
@@ -196,6 +212,7 @@ func (e *fakeEngine) websocket(w http.ResponseWriter, r *http.Request) {
 	defer func() { _ = ws.CloseNow() }()
 	for {
 		kind, b, err := ws.Read(r.Context())
+		e.hang(r.Context())
 		if err != nil || ws.Write(r.Context(), kind, b) != nil {
 			return
 		}

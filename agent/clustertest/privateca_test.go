@@ -280,3 +280,26 @@ func TestWildcardBelowASingleLabelGetsNoCertificate(t *testing.T) {
 		}
 	})
 }
+
+func TestAddedWildcardNamesTheHostsWhoseCertificatesItReplaces(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, twoEngines(t))
+		c.putSite("wiki", "wiki.corp.internal", "door.https", "true")
+		for _, step := range []struct {
+			what, host string
+			warns      bool
+		}{
+			{"a wildcard for another domain", "*.other.internal", false},
+			{"a wildcard that covers the host", "*.corp.internal", true},
+			{"its renewal", "*.corp.internal", false},
+		} {
+			file, _ := c.selfSignedPFX("", time.Hour, step.host)
+			added, err := c.Node(1).API().AddCertificate(t.Context(), api.CertificateFiles{Certificate: file})
+			testkit.OK(t, err)
+			if got := strings.Join(added.Warnings, "; "); strings.Contains(got, "certificates of wiki.corp.internal,") != step.warns {
+				t.Errorf("the warnings of %s are %q, want one about wiki.corp.internal: %t", step.what, got, step.warns)
+			}
+		}
+	})
+}

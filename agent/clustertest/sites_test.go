@@ -319,3 +319,22 @@ func TestWebSocketsReconnectToAnotherSite(t *testing.T) {
 		}
 	})
 }
+
+func TestServersWithoutAnAgentBelongToASiteOnlyIfAllTheirNodesDo(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 6) // With six, each node almost certainly owns some.
+		for i, n := range c.Up() {
+			n.tagForEdge(fmt.Sprint(fsm.SiteTagPrefix, i))
+		}
+		c.share()
+
+		used := map[string]bool{}
+		for range 120 {
+			used[c.user(c.Node(1)).Get("/").Node] = true
+		}
+		if len(used) != len(c.servers) {
+			t.Errorf("the new users of one door reached %v, want all %d servers", used, len(c.servers))
+		}
+	})
+}

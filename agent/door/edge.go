@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/wire/edge"
@@ -40,6 +41,16 @@ func (d *Door) leaveEdges() {
 	if e := d.servers.edges; e != nil {
 		e.Stop()
 	}
+}
+
+// bodyIdle returns how long the client may neither send its body nor read the response.
+func (r *request) bodyIdle() time.Duration {
+	// An owner does not know how the user has reached the other door, which enforces the exact limit.
+	mayPassEdge := r.conn.edge || r.conn.agent != "" && r.set.Published
+	if idle := r.set.Traffic.BodyIdle; !mayPassEdge || idle == 0 {
+		return idle
+	}
+	return max(r.set.Traffic.BodyIdle, edge.Patience)
 }
 
 // reaches reports whether the request's connection may be used for an application.

@@ -187,7 +187,9 @@ func (x *fastPath) enter(id session.ID, e *session.LocalEngine, addr session.Cli
 	if e == nil {
 		return false
 	}
-	if health, _ := e.Health(); health == peer.Dead || health == peer.Unhealthy && e.IsBroken() {
+	health, _ := e.Health()
+	isBroken := health == peer.Unhealthy && e.IsBroken()
+	if health == peer.Dead || isBroken || e.IsHung() {
 		// The slow path decides whether the session waits for a restart or moves.
 		return false
 	}

@@ -16,7 +16,7 @@ import (
 
 // copy sends the response body after the headers in x.out. It leaves the last bytes in x.out.
 func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
-	r, limit := w.Reader(), serve.Ticks(x.r.set.Traffic.BodyIdle)
+	r, limit := w.Reader(), serve.Ticks(x.r.bodyIdle())
 	for {
 		// Hand a large body to x.large, because the reader's small buffer would split it into many system calls.
 		if form != bodyChunked && r.Remaining() >= largeBody {
@@ -136,7 +136,7 @@ const largeBody = 16 << 10
 // large copies the rest of a body of known length in large pieces. It also copies a large chunk for a client that does not support
 // chunked encoding. x.out is sent with the first piece.
 func (x *fastPath) large(w *upstream.BorrowedConn) error {
-	limit := serve.Ticks(x.r.set.Traffic.BodyIdle)
+	limit := serve.Ticks(x.r.bodyIdle())
 	if done, err := x.splice(w, limit); done || err != nil {
 		return err
 	}

@@ -72,6 +72,9 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 		return done
 	}
 	x.recordOutcome(circuit.Answered, circuit.Source{})
+	if x.engine != nil {
+		x.engine.NoteResponse(resp.Status)
+	}
 	// Only another agent may refuse a request, so the same response from a local engine is not treated as a refusal.
 	if x.row == nil && refuses(resp) {
 		return x.refused(w, resp)
@@ -97,7 +100,7 @@ func (x *fastPath) takeBody() bool {
 	}
 	r := x.c.Reader()
 	for {
-		x.c.Work(serve.Ticks(x.r.set.Traffic.BodyIdle))
+		x.c.Work(serve.Ticks(x.r.bodyIdle()))
 		p, err := r.ReadBody()
 		x.out = append(x.out, p...)
 		switch {
@@ -250,7 +253,7 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 	b := x.appendResponseHead(x.out[:0], resp)
 	x.out = x.appendFraming(b, resp, form)
 	err := x.copy(w, form)
-	if !x.c.Detach(serve.Ticks(x.r.set.Traffic.BodyIdle)) && err == nil {
+	if !x.c.Detach(serve.Ticks(x.r.bodyIdle())) && err == nil {
 		err = errCutShort
 	}
 	if x.c.Late() {

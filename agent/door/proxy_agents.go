@@ -186,6 +186,7 @@ func (d *Door) relay(p *reply) *session.Failure {
 func (d *Door) agentRequest(p *reply) (*upstream.Request, error) {
 	t := p.req.set.Traffic
 	t.MaxBodyBytes = 0 // the entry door enforces this limit
+	t.BodyIdle = p.req.bodyIdle()
 	if t.BodyIdle > 0 {
 		t.BodyIdle += ownerGrace // let the entry door time out first, because it names the limit to the user
 	}

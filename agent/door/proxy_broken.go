@@ -25,8 +25,7 @@ func (d *Door) leaveIfBroken(c session.Claim, q *upstream.Request, set *Settings
 		return nil
 	}
 	mayRepeat := isSafe([]byte(q.Method)) && q.ContentLength == 0
-	mayLeave := d.homeOf(c.Document) == nil && d.hasOpenEngine(set)
-	if !mayRepeat || !mayLeave {
+	if !mayRepeat || !d.mayLeave(e, c, set) {
 		return nil
 	}
 	dropped := d.owner.DropBroken(c.Session, e, own)
@@ -36,11 +35,17 @@ func (d *Door) leaveIfBroken(c session.Claim, q *upstream.Request, set *Settings
 	return session.Refuse(session.RefusedUnhealthy)
 }
 
-// hasOpenEngine reports whether one of an application's engines accepts new sessions, and has been healthy for a while. If all fail, as
-// when their database is down, users keep their work, even if their own engine is not the first to recover.
-func (d *Door) hasOpenEngine(set *Settings) bool {
+// mayLeave reports whether a session on e has somewhere else to go: its document has no home, and another engine of its application accepts
+// new sessions and has been healthy for a while. If all fail, as when their database is down, users keep their work, even if their own
+// engine is not the first to recover.
+func (d *Door) mayLeave(e *session.LocalEngine, c session.Claim, set *Settings) bool {
 	dir := d.cfg.Directory()
-	return dir != nil && slices.ContainsFunc(dir.Engines, func(c placement.Candidate) bool {
-		return isOpen(c) && set.has(c.Engine) && d.cfg.Now().Sub(c.Since) >= session.BrokenAfter
+	if dir == nil || d.homeOf(c.Document) != nil {
+		return false
+	}
+
+	return slices.ContainsFunc(dir.Engines, func(other placement.Candidate) bool {
+		isAlternative := set.has(other.Engine) && !dir.Routes.Same(other.Engine, e.ID)
+		return isAlternative && isOpen(other) && d.cfg.Now().Sub(other.Since) >= session.BrokenAfter
 	})
 }

@@ -48,5 +48,6 @@ func (d *Door) tryPath(e *session.LocalEngine, path string) circuit.Outcome {
 		return session.Diagnose(d.life.ctx, err).Outcome()
 	}
 	_ = resp.Body.Close() // The body does not matter.
+	e.NoteResponse(resp.Status)
 	return circuit.Answered
 }

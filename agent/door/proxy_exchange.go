@@ -21,7 +21,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// maxAttempts limits the attempts for one request across all engines.
+// maxAttempts limits how often decide handles a failure of one request. The routes and waits on one engine count as one attempt, and the
+// count starts again after a wait for any engine.
 const maxAttempts = 4
 
 // maxFollows limits how many moves by operators a request follows to find its session.
@@ -46,6 +47,7 @@ type exchange struct {
 	isNew    bool               // the current attempt opens a new session on a remote engine
 	spare    *routes.Route      // another route to the engine of the current attempt, which then need not wait for its own; or nil
 	history  *session.History   // set while this node adopts the session from another route
+	seenHung bool               // an earlier route has found the engine of the current attempt hung
 	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
 	stream   *admission         // set if the response is an event stream
 	auth     *authResult        // nil without forward authentication
@@ -68,7 +70,7 @@ func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
 	r := d.readUser(c.Net().(*clientConn), q)
 	defer r.free()
 	if stream, ok := r.conn.Conn.(*h2.Conn); ok {
-		stream.Admit(r.keepAlive(), r.set.Traffic.BodyIdle)
+		stream.Admit(r.keepAlive(), r.bodyIdle())
 	} else if d.retired(r.conn) {
 		c.EndAfter()
 	} else {
@@ -257,8 +259,11 @@ func (x *exchange) refuse(pr *page.Problem) {
 
 // takeBody prepares the request body. If the client fails to send it, takeBody ends the request and returns false.
 func (x *exchange) takeBody() bool {
+	t := x.set.Traffic
+	t.BodyIdle = x.req.bodyIdle()
+
 	var err error
-	x.body, err = newBody(x.r, x.reply.rc, x.set.Traffic, x.d.cfg.Now, true)
+	x.body, err = newBody(x.r, x.reply.rc, t, x.d.cfg.Now, true)
 	switch {
 	case err == nil:
 		x.reply.body = x.body

@@ -51,6 +51,7 @@ func TestKindOfFailureDecidesBetweenRetryMoveAndErrorPage(t *testing.T) {
 		{"connection lost", attempt{Failure: session.Failure{Refusal: session.RefusedLost, Sent: true}}, retryEngine, ""},
 		{"connection lost twice", attempt{Failure: session.Failure{Refusal: session.RefusedLost, Sent: true}, repeated: true}, giveUp, "connection_lost"},
 		{"timeout", attempt{Failure: session.Failure{Final: page.EngineTimeout, Sent: true}}, giveUp, "engine_timeout"},
+		{"hung", attempt{Failure: session.Failure{Refusal: session.RefusedHung}}, moveSession, ""},
 		{"word of a later version", attempt{Failure: session.Failure{Refusal: "resting"}}, giveUp, "internal"},
 	}
 	for _, c := range cases {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -38,7 +39,7 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 		Session: b.Session, Engine: b.Engine.Name(), Open: b.Open, Age: x.d.age(b.Issued), Document: x.document, User: x.user,
 		SignIn: x.req.sessionSignIn(), Trace: b.Trace,
 		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.MovedFrom, Left: b.Left,
-		Decided: b.Decided, From: x.d.cfg.Self, History: x.history,
+		Decided: b.Decided, From: x.d.cfg.Self, History: x.history, SeenHung: x.seenHung,
 	}
 	if b.Open == session.OpenMove {
 		c.Moves = uint16(min(b.Moves, math.MaxUint16))
@@ -220,14 +221,21 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	defer leave()
 	l, f := d.owner.BeginRequest(ctx, c)
 	if f != nil && f.CircuitOpenFor > 0 {
-		return cmp.Or(d.leaveIfBroken(c, q, p.req.set, nil), f)
-	}
-	if f == nil {
-		f = d.restoreState(ctx, l, c, p.req.set, q.Header)
+		return cmp.Or(d.leaveIfHung(c, p.req), d.leaveIfBroken(c, q, p.req.set, nil), f)
 	}
 	if f != nil {
 		return f
 	}
+
+	// This comes after BeginRequest, because the session may have ended or moved, or be another user's.
+	if f := d.leaveIfHung(c, p.req); f != nil {
+		l.Fail(circuit.Unclear, circuit.Source{}, false)
+		return f
+	}
+	if f := d.restoreState(ctx, l, c, p.req.set, q.Header); f != nil {
+		return f
+	}
+
 	e := l.Engine
 	d.watchForRestart(ctx, l, c, p.req.set, q)
 	describeSession(q.Header, c)
@@ -249,6 +257,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 		}
 		return f
 	}
+	e.NoteResponse(resp.Status)
 	l.Responded(isNotFound(resp.Status))
 	if resp.Header["X-Usher-Waiting"] == nil { // The engine's page for a document that is starting is neither a success nor a failure.
 		l.RateEngine(c, resp.Status)
@@ -329,6 +338,9 @@ func refusalOf(resp *upstream.Response) *session.Failure {
 	code := resp.Header.Get(session.HeaderRefused)
 	if code == "" || resp.Status != http.StatusServiceUnavailable {
 		return nil
+	}
+	if resp.Header.Get(fieldHung) != "" {
+		return session.Refuse(session.RefusedHung)
 	}
 	f := session.Refuse(session.Refusal(code))
 	f.DeadFor, f.CircuitOpenFor = millis(resp.Header.Get(fieldDeadFor)), millis(resp.Header.Get(fieldShutFor))

@@ -9,7 +9,11 @@ import (
 )
 
 // Two pure functions choose what follows a failed attempt. nextStep keeps the request on its engine for as long as a wait or another
-// route may help. decide gets the last failure, and may take the session elsewhere. DESIGN.md lists all waits with their limits.
+// route may help. decide gets the failure that ends this, and may take the session elsewhere. Within one attempt, forwardToOwner also
+// repeats a request whose owner is unreachable. DESIGN.md lists all waits with their limits.
+//
+// A route is a node that forwards to a shared engine. A spare is a route that the request has not tried, on a node that seems reachable.
+// The last route is a last resort: the one that most recently reported the engine as working, even if its node seems to have failed.
 
 // step is what a request does next on its engine.
 type step int
@@ -53,8 +57,8 @@ func nextStep(a routeAttempt) step {
 		return reportFailure
 	}
 
-	// The other routes seem to work until their next probes, and an upload could not be repeated once one of them has refused it. So it
-	// stays here while its engine is down. A new user's upload goes to another engine instead.
+	// An upload can be sent to another node only once. That node may not have noticed yet that the engine is down, and would use up the
+	// upload. So the upload stays on this node. If it opens a session, it goes to another engine instead.
 	holdsUpload := a.isOwnUpload && (a.Silent || a.Refusal == session.RefusedDead)
 	if holdsUpload && a.opening {
 		return reportFailure
@@ -65,7 +69,8 @@ func nextStep(a routeAttempt) step {
 	hasTime := !a.isWaiting || a.hasPatience
 	mayWait := !a.opening && (a.Silent || mayRestart) && hasTime
 
-	// Another route is faster than a wait. Other requests than uploads wait only once they have no such route, and then stay on this one.
+	// A spare is faster than a wait, so only an upload waits first. Any other request waits after it has tried the spares. It then stays
+	// on its route.
 	waitsFirst := holdsUpload && mayWait
 	hasLeftRoutes := a.isWaiting && !a.isOwnUpload
 	if !waitsFirst && !hasLeftRoutes && mayBeRoutesFault(&a.Failure, a.spare) {
@@ -85,9 +90,10 @@ func nextStep(a routeAttempt) step {
 		return reportBusy
 	}
 
-	// The user is about to lose their engine, but this node may be the one that was cut off. It then takes both the engine and the other
-	// node for lost, and users can arrive before probes and gossip notice its return.
-	wouldMove := !a.opening && (staysDead || a.Refusal == session.RefusedUnhealthy)
+	// The session is about to move, but the fault may be an outage of this node's network. After such an outage, the engine and the other
+	// nodes all seem lost until the next probes. So ask one of those nodes before the user loses their work.
+	isFailing := a.Refusal == session.RefusedUnhealthy || a.Refusal == session.RefusedHung
+	wouldMove := !a.opening && (staysDead || isFailing)
 	if wouldMove && a.last != nil {
 		return takeLastRoute
 	}
@@ -107,7 +113,7 @@ func mayBeRoutesFault(f *session.Failure, next *routes.Route) bool {
 		return true
 	case session.RefusedBusy: // Another node must not send the requests that a circuit breaker keeps from the engine.
 		return f.CircuitOpenFor == 0
-	case session.RefusedDead, session.RefusedUnhealthy: // These concern the engine, unless another node disagrees.
+	case session.RefusedDead, session.RefusedUnhealthy, session.RefusedHung: // These concern the engine, unless another node disagrees.
 		return next.Works()
 	}
 	return false
@@ -161,9 +167,9 @@ func (a attempt) nextAction() (action, *page.Problem) {
 		return openForThisUser, page.OwnerUnreachable
 	case session.RefusedMoved:
 		return followSession, page.OwnerUnreachable
-	case session.RefusedNotHome, session.RefusedNoHome:
+	case session.RefusedNotHome, session.RefusedNoHome: // Only the home may serve the document, so even an open session must go there.
 		return moveSession, page.HomeUnavailable
-	case session.RefusedNoSeat:
+	case session.RefusedNoSeat: // The whole cluster shares the seats, so another engine would refuse too.
 		return giveUp, problemNoSeat(a.Seat)
 	case session.RefusedLost: // the connection broke, which need not mean that the engine is dead, so retry once
 		if a.repeated {
@@ -190,10 +196,12 @@ func (a attempt) nextAction() (action, *page.Problem) {
 			return giveUp, page.CircuitOpen(a.CircuitOpenFor)
 		}
 		return giveUp, page.EngineUnreachable
-	case session.RefusedUnreachable:
+	case session.RefusedUnreachable: // The owner is not lost yet, and its engine may still have the user's work.
 		return giveUp, page.OwnerUnreachable
 	case session.RefusedUnhealthy, session.RefusedDraining, session.RefusedFull:
 		return moveSession, page.NoEngine // The owner has dropped the session or could not open it, so try another engine.
+	case session.RefusedHung: // No route has had a response within the limit, and the user has asked for a page.
+		return moveSession, page.NoEngine
 	}
 	return giveUp, page.Internal
 }

@@ -25,7 +25,7 @@ import (
 // A shared engine has the routes n0, which fails, and n1. The user is at n0, or at n2, which is no route. The golden file lists the
 // attempts of one request in order, and what the user gets when.
 func TestRequestChoosesItsRoutesAndWaits(t *testing.T) {
-	testtier.Cluster(t, "starts three doors for each of 128 cases")
+	testtier.Cluster(t, "starts three doors for each of about 170 cases")
 	renameThirdEngine := func(nd *node, c *Config) {
 		if nd.name == "n2" {
 			c.Local = []session.Engine{otherEngine{nd.engine}}
@@ -57,15 +57,22 @@ type routeCase struct {
 
 // The states of the second route.
 const (
-	otherWorks   = "works"
-	otherRefuses = "refuses too" // although its report says that the engine works
-	otherIsDead  = "reports dead"
-	otherFailed  = "taken for failed" // although it works
+	otherWorks     = "works"
+	otherRefuses   = "refuses too" // although its report says that the engine works
+	otherIsDead    = "reports dead"
+	otherFindsDead = "finds it dead"    // while n0 reports it as busy
+	otherFailed    = "taken for failed" // although it works
 )
 
 func routeCases() (all []routeCase) {
-	for _, refusal := range []string{"just dead", "long dead", "silent", "unhealthy", "busy", "circuit", "not here", "lost"} {
-		for _, other := range []string{otherWorks, otherRefuses, otherIsDead, otherFailed} {
+	for _, refusal := range []string{
+		"just dead", "long dead", "silent", "unhealthy", "busy", "circuit", "not here", "lost", "hung", "gone", "unreachable",
+	} {
+		others := []string{otherWorks, otherRefuses, otherIsDead, otherFailed}
+		if refusal == "silent" {
+			others = append(others, otherFindsDead)
+		}
+		for _, other := range others {
 			for i := range 8 {
 				c := routeCase{isAtRoute: i&4 != 0, refusal: refusal, isOpen: i&2 == 0, isUpload: i&1 != 0, other: other}
 
@@ -111,6 +118,9 @@ func (c routeCase) run(s *testCluster) string {
 		switch c.other {
 		case otherIsDead:
 			dir.Engines[1].Health = peer.Dead
+		case otherFindsDead:
+			dir.Engines[0].Health = peer.Unhealthy
+			dir.Engines[0].Busy = true
 		case otherFailed:
 			info := dir.Nodes[second.id]
 			info.Status = peer.StatusFailed
@@ -122,11 +132,8 @@ func (c routeCase) run(s *testCluster) string {
 	var asked attemptLog
 	began := time.Now()
 	first.agents.Store(asked.intercept(first, c.refusal, began))
-	if c.other == otherRefuses || c.other == otherIsDead {
-		second.agents.Store(asked.intercept(second, c.refusal, began))
-	} else {
-		second.agents.Store(asked.intercept(second, "", began))
-	}
+	refusals := map[string]string{otherRefuses: c.refusal, otherIsDead: c.refusal, otherFindsDead: "long dead"}
+	second.agents.Store(asked.intercept(second, refusals[c.other], began))
 	if c.isAtRoute {
 		c.breakEngine(first.engine, s.current().Place.FailAfter)
 	}
@@ -200,6 +207,7 @@ func writeRefusal(h http.Header, refusal string, lasted time.Duration) {
 	code := map[string]session.Refusal{
 		"just dead": session.RefusedDead, "long dead": session.RefusedDead, "silent": session.RefusedBusy, "busy": session.RefusedBusy,
 		"circuit": session.RefusedBusy, "unhealthy": session.RefusedUnhealthy, "not here": session.RefusedNotHere, "lost": session.RefusedLost,
+		"hung": session.RefusedUnhealthy, "gone": session.RefusedGone, "unreachable": session.RefusedUnreachable,
 	}[refusal]
 	h.Set(session.HeaderRefused, string(code))
 
@@ -210,6 +218,8 @@ func writeRefusal(h http.Header, refusal string, lasted time.Duration) {
 		h.Set(fieldDeadFor, "3600000")
 	case "silent":
 		h.Set(fieldSilent, "1")
+	case "hung":
+		h.Set(fieldHung, "1")
 	case "circuit":
 		h.Set(fieldShutFor, "5000")
 	}

@@ -107,7 +107,7 @@ func (d *Door) newReply(w http.ResponseWriter, r *http.Request, req *request) *r
 	}
 	if req != nil {
 		p.pages = req.set.pages()
-		p.id, p.idle = func() string { return string(req.id) }, req.set.Traffic.BodyIdle
+		p.id, p.idle = func() string { return string(req.id) }, req.bodyIdle()
 		if req.set.Compress && req.conn.agent == "" && req.acceptsGzip() {
 			p.compressors = &d.compressors
 		}
@@ -293,6 +293,10 @@ func (p *reply) page(pr *page.Problem) {
 func (p *reply) refuse(f *session.Failure) {
 	h := p.w.Header()
 	h.Set(session.HeaderRefused, string(f.Refusal))
+	if f.Refusal == session.RefusedHung {
+		h.Set(session.HeaderRefused, string(session.RefusedUnhealthy))
+		h.Set(fieldHung, "1")
+	}
 	if f.Refusal == session.RefusedDead {
 		h.Set(fieldDeadFor, strconv.FormatInt(f.DeadFor.Milliseconds(), 10))
 	}

@@ -23,6 +23,7 @@ func (d *Door) routes() routes.Table { return d.cfg.Directory().SharedRoutes() }
 // and leaves the route of that result in x.engine.
 func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailure *session.Failure) *session.Failure {
 	x.history = nil
+	x.seenHung = false
 	if fastFailure == nil {
 		b.Engine = x.firstRoute(ctx, b)
 	} else if own := x.d.ownRoute(x.directory(), b.Engine, x.set); own != "" { // The fast path has taken that route.
@@ -33,6 +34,7 @@ func (x *exchange) tryRoutes(ctx context.Context, b balancer.Binding, fastFailur
 	defer p.endWait()
 	f := x.tryRoute(ctx, &p, b.Engine, fastFailure)
 	for f != nil {
+		x.seenHung = x.seenHung || f.Refusal == session.RefusedHung
 		a := x.describe(&p, f)
 		switch nextStep(a) {
 		case reportFailure:

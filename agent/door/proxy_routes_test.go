@@ -23,7 +23,7 @@ func shareEngine(dir *peers.Directory) {
 
 		r := routes.Route{
 			Engine: c.Engine, Node: &fsm.Node{ID: c.Engine.Node()}, Status: dir.Nodes[c.Engine.Node()].Status, Active: true,
-			Load: peer.EngineLoad{Name: c.Engine.Name(), Health: c.Health},
+			Load: peer.EngineLoad{Name: c.Engine.Name(), Health: c.Health, Busy: c.Busy},
 		}
 		if r.Gone() {
 			failed = append(failed, r)

@@ -37,6 +37,7 @@ const (
 	fieldMovedTo  = "X-Usher-Moved-To"  // with moved: the engine that has the session
 	fieldVia      = peers.HeaderVia     // the node to relay the request to; in a farewell, the stopping node
 	fieldDeadFor  = "X-Usher-Dead-For"  // milliseconds since the engine died
+	fieldHung     = "X-Usher-Hung"      // present if the engine is hung, or in a claim if another route has found it so
 	fieldSilent   = "X-Usher-Silent"    // present if no connection to the engine opens
 	fieldShutFor  = "X-Usher-Shut-For"  // milliseconds until the circuit breaker allows a probe
 	fieldSeat     = "X-Usher-Seat"      // with no_seat: what to tell the user, query-escaped

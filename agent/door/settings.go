@@ -175,7 +175,7 @@ func (s *Settings) limitsOf(engine string) session.Limits {
 		IdleByDocument: s.Session.IdleByDocument, LifeByDocument: s.Session.LifeByDocument,
 		MaxSessions: s.Place.MaxSessionsPerEngine, FailAfter: s.Place.FailAfter, SignIn: s.SignIn != nil,
 		SaveEvery: s.Session.SaveEvery, Application: s.Application.Name,
-		Affinity: s.Session.Affinity, PerDocument: s.Session.Scope == ScopeDocument,
+		Affinity: s.Session.Affinity, PerDocument: s.Session.Scope == ScopeDocument, HeadTimeout: s.Traffic.HeadTimeout,
 	}
 }
 

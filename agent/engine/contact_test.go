@@ -67,6 +67,13 @@ func TestDialThatTimesOutIsNotTakenForAMissingRoute(t *testing.T) {
 	}
 }
 
+// On this machine, only a full queue delays a connection. A bad probe would make a computing engine count as broken.
+func TestDialToALocalEngineThatTimesOutIsALateProbe(t *testing.T) {
+	if got := evidenceOf(&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}, true); got != sawLateProbe {
+		t.Errorf("the evidence is %d, want %d", got, sawLateProbe)
+	}
+}
+
 // Other nodes send their users to a route that reports the server as busy.
 func TestSilentEngineStaysBusyOnlyWhileAConnectionShowsItsMachine(t *testing.T) {
 	now := time.Unix(1e6, 0)

@@ -38,6 +38,7 @@ type healthState struct {
 	failing  time.Time // since when every probe has got a wrong response or a closed connection; zero if the last has not
 	died     time.Time // when a healthy engine last began to refuse connections
 	accepted time.Time // when the engine last accepted a connection
+	answered time.Time // when a probe last ended in time, whether it was good or bad
 	err      string    // why the last probe or dial failed; empty after a good probe
 	probed   bool      // at least one probe has finished
 	refusals int       // consecutive refused connections
@@ -74,6 +75,10 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 		m.silent = cmp.Or(m.silent, now)
 	} else {
 		m.silent = time.Time{}
+	}
+
+	if saw == sawGoodProbe || saw == sawBadProbe {
+		m.answered = now
 	}
 
 	if saw == sawBadProbe {
@@ -208,6 +213,18 @@ func (e *Engine) FailingFor() time.Duration {
 	return e.now().Sub(e.state.failing)
 }
 
+// LastResponse returns when the engine last responded to a probe, or the zero time if its probes only connect.
+func (e *Engine) LastResponse() time.Time {
+	// The kernel accepts connections for a process that hangs.
+	if e.Probe().Kind == ProbeTCP {
+		return time.Time{}
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.state.answered
+}
+
 func (m healthState) withHealth(h peer.Health, now time.Time) healthState {
 	if m.health != h {
 		m.health, m.since, m.passes = h, now, 0
@@ -258,13 +275,14 @@ func (e *Engine) probe(ctx context.Context) {
 
 // evidenceOf classifies the error of a probe. accepts says whether the engine has accepted a connection since the probe began.
 func evidenceOf(err error, accepts bool) evidence {
-	isLate := errors.Is(err, errProbeTimeout)
+	// A dial's deadline can pass just before that of its context.
+	isLate := errors.Is(err, errProbeTimeout) || errors.Is(err, os.ErrDeadlineExceeded)
 	switch {
 	case isLate && accepts:
 		return sawLateProbe
 	case accepts:
 		return sawBadProbe
-	case isLate, errors.Is(err, os.ErrDeadlineExceeded): // A dial's deadline can pass just before that of its context.
+	case isLate:
 		return sawSilence
 	case egress.Unreachable(err):
 		return sawNoRoute

@@ -85,6 +85,13 @@ func (m *Meter) End(began, now int64) {
 	}
 }
 
+// IsAwaited reports whether a request is between Begin and End.
+func (m *Meter) IsAwaited() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.waiting > 0
+}
+
 // Waited records a wait that has just ended, for callers that cannot know in advance whether a response will come.
 func (m *Meter) Waited(since, now int64) {
 	m.mu.Lock()

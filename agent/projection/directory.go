@@ -113,7 +113,10 @@ func gossipOf(members []peer.Peer, id, self peer.ID) peer.Peer {
 func addSharedEngines(v fsm.View, d *peers.Directory, all []fsm.SharedEngine, gossip func(peer.ID) peer.Peer, self peer.ID) {
 	d.Shared = map[peer.EngineID]placement.Candidate{}
 	site := v.Node(self).Site()
+	nodes := v.Nodes()
 	for _, e := range all {
+		// The owner is an arbitrary node, so it says nothing about the server's site.
+		isNear := slices.ContainsFunc(nodes, func(n *fsm.Node) bool { return n.Site() == site && e.Application.Selects(n) })
 		for i, r := range d.Routes[e.Name] {
 			load := r.Load
 			load.Name = e.Name
@@ -122,6 +125,7 @@ func addSharedEngines(v fsm.View, d *peers.Directory, all []fsm.SharedEngine, go
 			// The server is another machine, so the state, weight and load of the node do not apply to it.
 			c.Shared, c.State, c.Weight = true, peer.StateActive, peer.DefaultWeight
 			c.Load.CPUPermille, c.Load.MemFreeBytes, c.Load.MemTotalBytes = 0, 0, 0
+			c.OtherSite = !isNear
 			wish := v.EngineWish(r.Engine)
 			if e.Unlicensed {
 				wish.State = peer.StateDraining

@@ -66,10 +66,16 @@ func (h *handlers) addCertificate(c *rest.Call, in api.CertificateFiles) (none a
 	if cmd.KeyID, cmd.Sealed, err = h.Seal(fsm.CertificateSecret(cmd.Name), bundle); err != nil {
 		return none, err
 	}
+
+	displaced := doorcerts.Displaced(doorcerts.PlanOf(v).DescribeAll(c.Now()), leaf.Hosts, c.Now())
 	out, err := changeCertificate(c, cmd.Name, cmd)
 	if lacks {
 		out.Warnings = []string{"the file has no intermediate certificate, so clients refuse it unless they trust " + leaf.Issuer +
 			" directly; if that is not a root, add the full chain"}
+	}
+	if len(displaced) > 0 {
+		undo := "; to undo that, run usher cluster certificate remove " + cmd.Name
+		out.Warnings = append(out.Warnings, doorcerts.DescribeDisplaced(displaced, leaf.Issuer)+undo)
 	}
 	return out, err
 }

@@ -2,10 +2,12 @@ package console
 
 import (
 	"cmp"
+	"net/http"
 	"net/url"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 )
 
 // doorCertificates returns the table of the certificates that the doors share. If wanted is not nil, it selects the rows.
@@ -47,8 +49,8 @@ func certificateDialog(v *request) (*dialog, error) {
 	return &dialog{
 		Title: v.T("Add certificate"), Text: []string{v.T("The key is stored encrypted and is never shown.")},
 		Fields: []field{
-			{Name: "certificate", Label: v.T("Certificate (PEM or PFX)"), Kind: "file", Required: true},
-			{Name: "private", Label: v.T("Private key, if it is a separate file"), Kind: "file"},
+			{Name: "certificate", Label: v.T("Certificate (PEM or PFX)"), Kind: "file", Required: true, Secret: true},
+			{Name: "private", Label: v.T("Private key, if it is a separate file"), Kind: "file", Secret: true},
 			{Name: "password", Label: v.T("Password of the PFX file"), Kind: "password"},
 		},
 		Command: command("usher", "cluster", "certificate", "add", "FILE", "KEY-FILE"), Do: v.T("Save"), Back: at("applications"),
@@ -57,8 +59,40 @@ func certificateDialog(v *request) (*dialog, error) {
 
 func addCertificate(v *request, form url.Values) (*pageModel, error) {
 	key := cmp.Or(form.Get("private"), form.Get("password"))
-	_, err := v.api.AddCertificate(v.ctx(), api.CertificateFiles{Certificate: []byte(form.Get("certificate")), Key: []byte(key)})
+	files := api.CertificateFiles{Certificate: []byte(form.Get("certificate")), Key: []byte(key)}
+	if form.Get(string(codeDisplaces)) == "" {
+		if err := checkDisplaced(v, files); err != nil {
+			return nil, err
+		}
+	}
+
+	added, err := v.api.AddCertificate(v.ctx(), files)
+	if err == nil && len(added.Warnings) > 0 {
+		return v.warned(v.T("Certificate added"), at("applications"), added.Warnings...), nil
+	}
 	return redirectTo(at("applications")), err
+}
+
+// codeDisplaces marks the problem of checkDisplaced, to which the user may consent.
+const codeDisplaces api.Code = "displaces_certificates"
+
+// checkDisplaced returns a problem if a certificate would replace automatic ones.
+func checkDisplaced(v *request, files api.CertificateFiles) error {
+	leaf, _, invalid := doorcerts.Parse(files.Certificate, files.Key, v.Now)
+	if invalid != nil {
+		return nil //nolint:nilerr // The API explains what is wrong with the files.
+	}
+
+	all, err := api.All(v.ctx(), v.api.Certificates)
+	displaced := doorcerts.Displaced(all.Items, leaf.Hosts, v.Now)
+	if err != nil || len(displaced) == 0 {
+		return err
+	}
+	return &api.Problem{
+		Status: http.StatusConflict, Code: codeDisplaces,
+		Detail: v.T("This replaces the automatic certificates of %s, so their users must trust %s. To continue, select the files again.",
+			strings.Join(displaced, ", "), leaf.Issuer),
+	}
 }
 
 func renewCertificateDialog(v *request) (*dialog, error) {

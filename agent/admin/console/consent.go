@@ -51,6 +51,7 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 		{api.CodeExceedsLicense, string(api.CodeExceedsLicense), v.T("Save although some nodes will go on standby")},
 		{api.CodeWidensAccess, widenField, v.T("Make this change although it widens access")},
 		{codeNeedsTags, string(codeNeedsTags), v.T("Change the tags anyway")},
+		{codeDisplaces, string(codeDisplaces), v.T("Replace the automatic certificates")},
 	} {
 		if q.Problem.Code == c.code {
 			q.Danger, q.Problem.Next = true, ""
@@ -68,7 +69,7 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 	}
 
 	for i, f := range q.Fields {
-		if f.Kind == "file" && len(q.Consents) > 0 { // keep the upload, or the user would have to select the file again
+		if f.Kind == "file" && !f.Secret && len(q.Consents) > 0 { // keep the upload, or the user would have to select the file again
 			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}
 		}
 	}

@@ -49,6 +49,7 @@ type field struct {
 	Offer              offer // the names that a text field suggests
 	Many               bool  // the field takes several files, or several names separated by commas
 	Code, Required     bool
+	Secret             bool   // the file must never be written into a page
 	Rows               int    // height of a text area; 0 means 6
 	Invalid            string // validation error
 	Contested          bool   // the user edited Value while another user saved a different one

@@ -137,7 +137,8 @@ func (lb *Balancer) QueryEngines(ctx context.Context, w Request, cs []placement.
 		})
 	}
 	timeout := w.App.Place.AskTimeout
-	if slices.ContainsFunc(cs, func(c placement.Candidate) bool { return c.OtherSite }) {
+	dir := lb.cfg.Directory()
+	if slices.ContainsFunc(cs, func(c placement.Candidate) bool { return dir.SitesDiffer(lb.cfg.Self, c.Engine.Node()) }) {
 		timeout *= otherSiteFactor
 	}
 	timer := time.NewTimer(timeout)

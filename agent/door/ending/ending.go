@@ -25,6 +25,7 @@ const (
 	AgentStopped
 	EngineDead
 	EngineUnavailable
+	EngineHung
 	NodeLost
 	NoPass
 	BadFrame
@@ -93,6 +94,8 @@ func (r Reason) describe(l locale.Locale) (code, text string) {
 		return "engine-dead", l.T("The engine refused connections, or its machine was unreachable.")
 	case EngineUnavailable:
 		return "engine-unavailable", l.T("The engine was unhealthy, draining or full, and could not take the session back.")
+	case EngineHung:
+		return "engine-hung", l.T("The engine had stopped responding, and the user loaded a page.")
 	case NodeLost:
 		return "node-lost", l.T("The engine's node left the cluster or did not respond.")
 	case NoPass:

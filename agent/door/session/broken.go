@@ -13,6 +13,8 @@ const BrokenAfter = 20 * time.Second
 type Probed interface {
 	// FailingFor returns how long the engine has been failing its probes without being slow or unreachable, or 0.
 	FailingFor() time.Duration
+	// LastResponse returns when the engine last responded to a probe. A probe that only connects gets no response.
+	LastResponse() time.Time
 }
 
 // IsBroken reports whether the engine accepts connections, but has been failing its probes for long.

@@ -117,6 +117,7 @@ type Claim struct {
 	Attempt   MoveAttempt // set if an operator is moving the session here
 	Decided   Stamp       // when the door chose the engine; 0 if it was not chosen for this request
 	Siblings  string      // IDs of the browser's other sessions, separated by spaces
+	SeenHung  bool        // another route has found the engine hung
 	From      peer.ID     // the agent that sent the claim; not transmitted
 	Need      Need        // derived from the request; not transmitted
 	PlainGET  bool        // the request is a plain GET; not transmitted

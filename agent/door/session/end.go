@@ -18,6 +18,7 @@ type Limits struct {
 	PerDocument                    bool            // a browser has a session for each document
 	MaxSessions                    int             // per engine; 0 for no limit
 	FailAfter                      time.Duration   // how long the sessions of a dead engine are kept
+	HeadTimeout                    time.Duration   // how long an engine may take to respond
 	SignIn                         bool            // users sign in at the door, so session IDs are bound to them
 	SaveEvery                      time.Duration   // how often states are saved; 0 for never
 	Application                    string          // its name

@@ -52,6 +52,7 @@ type LocalEngine struct {
 	Work     workMeter
 	inFlight atomic.Int64  // requests that have not ended, without WebSockets
 	answered atomic.Uint64 // requests served since the agent started
+	isHung   atomic.Bool   // a copy of silence.isHung for the fast path
 	Circuit  circuit.Circuit
 	limits   func(engine string) Limits
 
@@ -59,6 +60,7 @@ type LocalEngine struct {
 	sessions  int // rows in the table
 	elsewhere int // open sessions of a shared engine that have no row here; see Owner.countRerouted
 	devices   devices
+	silence   silence
 	fresh     []freshRow               // recently opened sessions, oldest first
 	reserved  map[ID]int64             // expiry of each reservation, in Unix nanoseconds
 	documents map[string]*openDocument // documents by key
@@ -224,11 +226,22 @@ func (e *LocalEngine) load(health peer.Health, now int64) peer.EngineLoad {
 
 // workMeter measures the work of one engine, in Unix nanoseconds. A request is work from when it has been sent until its response
 // begins: the time that uploads, downloads and streams take depends on the user, not on the engine.
-type workMeter struct{ placement.Meter }
+type workMeter struct {
+	placement.Meter
+	hasResponded atomic.Bool // since the last call of CheckResponses
+}
+
+func (w *workMeter) noteResponse() {
+	// A store on every request would make the cores contend for the cache line.
+	if !w.hasResponded.Load() {
+		w.hasResponded.Store(true)
+	}
+}
 
 // Replied implements tunnel.Observer. A late message from the engine does not count as a reply, because some messages, such as
 // heartbeats, get no reply at all.
 func (w *workMeter) Replied(previous, asked, now int64) {
+	w.noteResponse()
 	w.Resumed(time.Duration(asked - previous))
 	if now-asked <= int64(placement.LongestWait) {
 		w.Waited(asked, now)

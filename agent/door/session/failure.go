@@ -27,6 +27,7 @@ const (
 	RefusedLost        Refusal = "engine_lost"      // the connection closed without a response
 	RefusedBusy        Refusal = "engine_busy"      // the engine does not accept connections in time
 	RefusedUnhealthy   Refusal = "engine_unhealthy" // when a session opens, or must leave a broken engine
+	RefusedHung        Refusal = "engine_hung"      // only for a page; sent as RefusedUnhealthy, which all versions know, with a flag
 	RefusedDraining    Refusal = "draining"         // only when a session opens
 	RefusedFull        Refusal = "full"             // only when a session opens
 	RefusedEnded       Refusal = "ended"            // the session was idle too long, or was closed
@@ -48,6 +49,8 @@ func (r Refusal) Cause() placement.Reason {
 		return placement.Dead
 	case RefusedUnhealthy:
 		return placement.Unhealthy
+	case RefusedHung:
+		return EngineHung
 	case RefusedDraining:
 		return placement.NodeDraining
 	case RefusedNotHome, RefusedNoHome:
@@ -65,6 +68,8 @@ func (r Refusal) Ending() ending.Reason {
 		return ending.EngineRemoved
 	case RefusedDead:
 		return ending.EngineDead
+	case RefusedHung:
+		return ending.EngineHung
 	case RefusedUnhealthy, RefusedDraining, RefusedFull, RefusedBusy:
 		return ending.EngineUnavailable
 	case RefusedNotHome, RefusedNoHome:

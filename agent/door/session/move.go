@@ -33,6 +33,7 @@ type Departure struct {
 // Reasons for a move besides those that make an engine ineligible.
 const (
 	EngineGone   placement.Reason = "engine-gone"   // the agent no longer has the session's engine
+	EngineHung   placement.Reason = "engine-hung"   // the engine has responded to nothing for its limit
 	AgentStopped placement.Reason = "agent-stopped" // the engine's agent has announced that it stops
 )
 

@@ -421,7 +421,10 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (open []cu
 			l.life = l.socketLife
 		}
 		tooOld, idle := l.life > 0 && now-r.created > int64(l.life), l.idle > 0 && now-r.seen > int64(l.idle)
+		isLetGo := r.flags&flagLetGo != 0
 		switch {
+		case isLetGo && !r.inUse(): // It has not ended, so it keeps its seat.
+			s.remove(r)
 		case r.abandoned(now):
 			t.discard(s, r)
 			t.reportEnd(r, ending.Idle)
@@ -443,6 +446,7 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (open []cu
 			t.ended(s, r, ending.MaxLife)
 			t.expireTrace(r, now)
 			open = append(open, r.cuts(ending.MaxLife)...)
+		case isLetGo: // Its trace must not overwrite the one on its new engine.
 		case unlinked[r.user] && !r.closing:
 			t.linkUser(r, cached.set)
 		default:

@@ -40,6 +40,9 @@ func (h *Handle) HostHeader() string { return h.current.Load().HostHeader() }
 // FailingFor implements session.Probed.
 func (h *Handle) FailingFor() time.Duration { return h.current.Load().FailingFor() }
 
+// LastResponse implements session.Probed.
+func (h *Handle) LastResponse() time.Time { return h.current.Load().LastResponse() }
+
 // Silent implements session.Remote.
 func (h *Handle) Silent() bool { return h.current.Load().Silent() }
 

@@ -47,6 +47,10 @@ const (
 	minSecret = 32
 )
 
+// Patience is the least time for which a door must let a user's connection through an edge stall. It covers a minute without the link, and
+// TCP's pause before its next retransmission, which can be as long again.
+const Patience = 2*time.Minute + 10*time.Second
+
 // ErrWrongSecret means that the other end's key was not derived from this end's secret.
 var ErrWrongSecret = errors.New("the door and the edge have different secrets")
 

@@ -267,6 +267,50 @@ func TestUsersAreDisconnectedOnlyAfterLongDoorOutage(t *testing.T) {
 	})
 }
 
+func TestMinuteWithoutAnyDoorCostsNoOpenConnection(t *testing.T) {
+	for _, outage := range []time.Duration{15 * time.Second, 50 * time.Second, time.Minute} {
+		t.Run(outage.String(), func(t *testing.T) {
+			inDMZ(t, func(z *dmz) {
+				slow := z.door(1, secret)
+				c := z.visit("n1")
+				fast := z.door(2, secret)
+				z.net.Isolate(slow.host)
+				z.net.Isolate(fast.host)
+				back := time.Now().Add(outage)
+
+				time.Sleep(4 * time.Second)
+				z.visit("")
+				if time.Until(back) < outage-10*time.Second {
+					z.Errorf("a new user waited until %v before the end, want an error within six seconds", time.Until(back))
+				}
+
+				// The door that returns first is no witness against the other one.
+				time.Sleep(time.Until(back))
+				z.net.HealAll()
+				z.net.Isolate(slow.host)
+				time.Sleep(6 * time.Second)
+				z.net.HealAll()
+				time.Sleep(time.Minute)
+				if z.say(c) != "\n" {
+					z.Error("the outage disconnected the user, want the connection kept")
+				}
+			})
+		})
+	}
+}
+
+func TestUsersOfTheOnlyDoorAreDisconnectedAfterALongerOutage(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		d := z.door(1, secret)
+		c := z.visit("n1")
+		z.net.Isolate(d.host)
+		time.Sleep(linkSilence)
+		if z.say(c) != "" {
+			z.Error("the user got a response, want the connection closed")
+		}
+	})
+}
+
 func TestBackupDoorGetsUsersOnlyAsLastResort(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		first := z.door(1, secret)

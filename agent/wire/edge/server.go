@@ -24,7 +24,12 @@ import (
 )
 
 const (
-	doorSilence  = 10 * time.Second // how long a door may stay silent after a missed ping before its users are disconnected
+	// doorSilence is how long a door may stay silent after a missed ping, while another one responds, before its users are disconnected.
+	doorSilence = 10 * time.Second
+	// linkSilence replaces doorSilence if no other door shows that the network works. It is a minute, and the time to reconnect.
+	linkSilence = time.Minute + 15*time.Second
+	// steadyGap is the longest pause between the responses of a door that counts as responding throughout.
+	steadyGap    = pingEvery + pingTimeout
 	stallTimeout = 10 * time.Minute // how long either side may read nothing while data is waiting
 	// backupDelay is how long a user waits for a regular door before a backup door may be used. All spares of a regular door may be in
 	// use for a round trip.
@@ -60,6 +65,7 @@ type door struct {
 	ctx   context.Context // ends when the door is considered lost
 	lose  context.CancelFunc
 	heard time.Time
+	since time.Time // from when it has responded without a pause of steadyGap
 }
 
 // spare is an authenticated connection from a door.
@@ -198,20 +204,51 @@ func (s *Server) heard(ctx context.Context, at netip.Addr) *door {
 	if time.Since(d.heard) > stepTimeout {
 		s.Log.Info().Stringer(logs.Addr, at).Msg("door connected")
 	}
+	if time.Since(d.heard) > steadyGap {
+		d.since = time.Now()
+	}
 	d.heard = time.Now()
 	return d
 }
 
 // loseIfSilent disconnects the users of a door whose machine has disappeared. TCP would keep them waiting for up to 15 minutes.
 func (s *Server) loseIfSilent(ctx context.Context, at netip.Addr) {
-	_ = cadence.Sleep(ctx, doorSilence)
+	wait := doorSilence
+	for cadence.Sleep(ctx, wait) == nil && s.judge(at) {
+		wait = pingEvery
+	}
+}
+
+// judge disconnects the users of a door if it is lost. It returns true if the door is silent, but not lost yet.
+func (s *Server) judge(at netip.Addr) (isUndecided bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if d := s.doors[at]; d != nil && time.Since(d.heard) >= doorSilence {
-		s.Log.Warn().Stringer(logs.Addr, at).Msg("door does not respond; closing its connections")
-		d.lose()
-		delete(s.doors, at)
+
+	now := time.Now()
+	d := s.doors[at]
+	if d == nil || now.Sub(d.heard) < doorSilence {
+		return false
 	}
+	if !d.isLost(s.doors, now) {
+		return true
+	}
+
+	s.Log.Warn().Stringer(logs.Addr, at).Msg("door does not respond; closing its connections")
+	d.lose()
+	delete(s.doors, at)
+	return false
+}
+
+// isLost reports whether a door that has been silent for doorSilence must be given up. If all doors are silent, the link to them may be
+// down, and their connections would survive that (ADR 0107). When it returns, each door gets doorSilence to reconnect.
+func (d *door) isLost(all map[netip.Addr]*door, now time.Time) bool {
+	for _, other := range all {
+		isWitness := now.Sub(other.heard) <= steadyGap && now.Sub(other.since) >= doorSilence
+		if isWitness {
+			return true
+		}
+	}
+	return now.Sub(d.heard) >= linkSilence
 }
 
 // serveUser waits for the user's first byte before it takes a spare, so that port scans and health checks cost the doors nothing.

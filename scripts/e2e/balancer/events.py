@@ -39,6 +39,12 @@ LIMITS: dict[tuple[str, str], float] = {
     ("one freezes and loses power", "moved"): USERS_PER_SERVER,
     ("one freezes and loses power", "cut"): USERS_PER_SERVER,
     ("one freezes and loses power", "stuck"): 0,
+    ("one server deadlocks", "moved"): math.inf,
+    ("one server deadlocks", "stuck"): 0,
+    ("one holds a lock for 50 s", "moved"): 0,
+    ("one holds a lock for 50 s", "stuck"): 0,
+    ("one needs 5 s for everything", "moved"): 0,
+    ("one needs 5 s for everything", "stuck"): 0,
 }
 
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154 # run.sh sets the variables
-# The parts "events" and "silences" of run.sh. The application pair has plain servers at 10.0.0.11 and 10.0.0.12, which named reaches by
+# The parts "events", "silences" and "hangs" of run.sh. The application pair has plain servers at 10.0.0.11 and 10.0.0.12, which named reaches by
 # their names, and single has one at 10.0.0.13. The servers of busy are at 10.0.0.21 and 10.0.0.22.
 
 events() { "$work/frameworks/bin/python" "$here/events.py" "$1" "$work/counts" "${@:2}"; }
@@ -108,4 +108,19 @@ run_silences() {
   measure "$1" 'one freezes and loses power' pair freeze_and_switch_off 11
   guest 3 systemctl kill --signal CONT plain-11
   guest 3 ip address add 10.0.0.11/24 dev eth0
+}
+
+# run_hangs BALANCER starts new Gunicorns, because it leaves one deadlocked. Their threads keep the workers' own timeout from ending that.
+run_hangs() {
+  local port
+  for port in {8001..8006}; do
+    guest 3 systemd-run --quiet --collect --unit "gunicorn-$port" --property KillSignal=KILL \
+      gunicorn --chdir /root --threads 16 --bind "10.0.0.3:$port" hung
+  done
+  for port in {8001..8006}; do expect "Gunicorn on port $port responds" soon responds "10.0.0.3:$port"; done
+  sleep 8 # Both balancers need up to six seconds to react.
+
+  step "$1: Gunicorn deadlocks, computes and is slow"
+  "$work/browsers" "$1" "$work/profile-$1" | tee -a "$work/counts"
+  guest 3 systemctl stop 'gunicorn-*'
 }

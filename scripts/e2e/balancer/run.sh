@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Checks the setup of docs/serve/from-nginx-or-haproxy.md on Debian machines with systemd: two nodes with keepalived, and servers on a third
-# machine. Two HAProxys are the control. It needs root, debootstrap, micromamba and a cgroup2 mount.
+# machine. Two HAProxys are the control. It needs root, debootstrap, micromamba, Chromium and a cgroup2 mount.
 #
-#   ./scripts/e2e/balancer/run.sh [power|events|silences]    all by default; USHER_BINARY may name the binary
+#   ./scripts/e2e/balancer/run.sh [power|events|silences|hangs]    all by default; USHER_BINARY may name the binary
 #
 # power: the nodes lose power in turn, and every user of Shiny and Jupyter must return to their server and kernel.
 # events: nodes and servers stop, restart, fail and drain, and users must lose no more with usher than with HAProxy.
 # silences: servers accept no connection for different reasons, and only the one whose machine is gone may lose its connections.
+# hangs: Chromium's users reload while Gunicorn deadlocks, computes or is slow, and only the deadlock may move them.
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
@@ -19,7 +20,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
 here=scripts/e2e/balancer
-debian_name=balancer debian_packages=systemd,keepalived,haproxy,curl
+debian_name=balancer-gunicorn debian_packages=systemd,keepalived,haproxy,curl,gunicorn
 
 show_logs() { for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -n 25; done; }
 users() { "$work/frameworks/bin/python" "$here/users.py" "$1" "$work/users" "${@:2}"; }
@@ -40,7 +41,7 @@ start_servers() {
 }
 
 set_up_usher() {
-  local n
+  local n name port=8001
   for n in 1 2; do expect "usher installs" guest "$n" /root/install.sh /root/binary; done
   expect "usher init" guest 1 usher init --start
   guest 1 usher join-token create --quiet >"$work/n2/root/token"
@@ -58,6 +59,11 @@ set_up_usher() {
     --setting 'engine.health_probe=/health 200' --engine http://server-a --engine http://server-b
   expect "the servers with one thread are added" guest 1 usher application add busy --host busy.example.com \
     --engine http://10.0.0.21 --engine http://10.0.0.22
+  for name in deadlock lock slow; do
+    expect "the Gunicorns of $name are added" guest 1 usher application add "$name" --host "$name.example.com" \
+      --setting door.head_timeout=1m --engine "http://10.0.0.3:$port" --engine "http://10.0.0.3:$((port + 1))"
+    port=$((port + 2))
+  done
   expect "a stopping door waits for keepalived" guest 1 usher setting set door.shutdown_delay 6s
 }
 
@@ -95,7 +101,7 @@ inside() {
   create_machines
   start_servers
   touch "$work/results"
-  [ $# != 0 ] || set -- events silences power
+  [ $# != 0 ] || set -- events silences hangs power
 
   for balancer in usher haproxy; do
     "set_up_$balancer"
@@ -111,7 +117,8 @@ inside() {
 main() {
   work=$(mktemp -d)
   trap 'rm -rf --one-file-system "$work"' EXIT
-  make_image "$here/app.R" "$here/server.py" "$here/busy.py"
+  make_image "$here/app.R" "$here/server.py" "$here/busy.py" "$here/hung.py"
+  CGO_ENABLED=0 go build -trimpath -o "$work/browsers" "./$here"
   cp docs/examples/keepalived.conf "$work/image/etc/keepalived"
   cp "$here/haproxy.cfg" "$work/image/etc/haproxy"
   echo 'hosts: files' >"$work/image/etc/nsswitch.conf" # A missing name then fails as it does with a working name server.
@@ -124,6 +131,6 @@ case ${1:-} in
   -h | --help) help ;;
   --boot) boot "$2" "$3" ;;
   --inside) work=$2 && inside "${@:3}" ;;
-  '' | power | events | silences) main "$@" ;;
+  '' | power | events | silences | hangs) main "$@" ;;
   *) usage_error "there is no part $1" ;;
 esac

@@ -60,6 +60,13 @@ func serveEngine(ctx context.Context, name, address string) error {
 		_, _ = fmt.Fprintf(w, "engine=%s method=%s bytes=%d length=%d sha256=%x requests=%d\n",
 			name, r.Method, n, r.ContentLength, sum.Sum(nil), requests.Add(1))
 	})
+	// This response is larger than all buffers on its way.
+	mux.HandleFunc("/huge", func(w http.ResponseWriter, _ *http.Request) {
+		part := make([]byte, 1e6)
+		for range 100 {
+			_, _ = w.Write(part)
+		}
+	})
 	mux.HandleFunc("/ws", func(w http.ResponseWriter, r *http.Request) {
 		c, err := websocket.Accept(w, r, nil)
 		if err != nil {

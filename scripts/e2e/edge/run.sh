@@ -2,7 +2,7 @@
 # Tests usher edge in three network namespaces: users, a DMZ with two edges, and three nodes behind a firewall that drops
 # all inbound connections. It needs root, iproute2, nftables, curl and openssl.
 #
-#   ./scripts/e2e/edge/run.sh
+#   ./scripts/e2e/edge/run.sh    USHER_BINARY may name the binary
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
@@ -118,6 +118,46 @@ check_traffic() {
   expect "plain HTTP is redirected" says '^308 .* https://bi.example/a\?b$' status 'http://bi.example/a?b'
 }
 
+is_larger() { [ "$(wc -c <"$1")" -gt "$2" ]; }
+
+# check_outage SECONDS drops all packets between the edges and the doors, while users download, upload and hold a WebSocket.
+check_outage() {
+  local version transfers=() socket received sum
+  sum=$(sha256sum <upload)
+  settings door.websocket_ping=1s
+  ip netns exec users curl "${browser[@]}" --max-time 300 --no-buffer --http1.1 --header 'Connection: Upgrade' --header 'Upgrade: websocket' \
+    --header 'Sec-WebSocket-Version: 13' --header 'Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==' https://bi.example/echo >frames &
+  socket=$!
+  for version in 1.1 2; do
+    user "--http$version" --max-time 300 --limit-rate 10M --output "down$version" https://bi.example/huge &
+    transfers+=($!)
+    user "--http$version" --max-time 300 --limit-rate 10M --request POST --upload-file upload --output "up$version" https://bi.example/up &
+    transfers+=($!)
+  done
+  soon is_larger down2 10000000 2>/dev/null
+
+  ip netns exec dmz nft 'add table ip outage; add chain ip outage in { type filter hook input priority 0; };
+    add rule ip outage in iifname in0 drop'
+  ip netns exec inside nft 'add table ip outage; add chain ip outage in { type filter hook input priority 0; };
+    add rule ip outage in iifname in0 drop'
+  sleep "$1" &
+  transfers+=($!)
+  expect "a new user gets an error promptly" says 'curl: \((35|52|56)\)' user --max-time 14 https://bi.example/
+  wait "${transfers[-1]}"
+  received=$(wc -c <frames)
+  ip netns exec dmz nft delete table ip outage
+  ip netns exec inside nft delete table ip outage
+
+  wait "${transfers[@]}" || true # The results are checked below.
+  for version in 1.1 2; do
+    expect "a download over HTTP/$version outlasts $1 s without the link" is_larger "down$version" 99999999
+    expect "so does a POST" says "sha256=${sum%% *}" cat "up$version"
+  done
+  expect "so does a WebSocket" retry 120 is_larger frames "$received"
+  kill "$socket"
+  rm down1.1 down2 up1.1 up2
+}
+
 insider() { ip netns exec inside curl "${browser[@]}" --connect-to ::127.0.0.1:8441 "$@"; }
 
 check_trust() {
@@ -188,6 +228,8 @@ if [ "${1:-}" = --isolated ]; then
   start_cluster
   connect_edges
   check_traffic
+  check_outage 15
+  check_outage 50
   check_trust
   sign_in
   kill_under_load
@@ -196,6 +238,7 @@ else
   dir=$(mktemp -d)
   trap 'rm -rf "$dir"' EXIT
   go build -trimpath -o "$dir" ./cmd/usher ./scripts/e2e/clients
+  [ -z "${USHER_BINARY:-}" ] || cp "$USHER_BINARY" "$dir/usher"
   # All processes and networks end with these namespaces.
   unshare --net --mount --pid --mount-proc --fork --kill-child scripts/e2e/edge/run.sh --isolated "$dir"
 fi

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/keypair"
+	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -26,7 +27,9 @@ func certificateCommand(p *command.Program) *cli.Command {
 				Description: "FILE is a PEM or PFX file. KEY-FILE holds the PEM key unless FILE contains it, or the PFX file's " +
 					"password; - is standard input. The certificate is named after its alphabetically first host, and replaces any " +
 					"certificate with that name. To obtain certificates automatically instead, set acme.directory.",
-				Flags:  []cli.Flag{command.BoolFlag("force", "replace a certificate even if the new one lacks some of its hosts")},
+				Flags: []cli.Flag{
+					command.BoolFlag("force", "replace a certificate even if the new one lacks some of its hosts"), command.YesFlag(),
+				},
 				Action: p.Action(command.Between(1, 2), certificateAdd),
 			},
 			{
@@ -83,11 +86,33 @@ func certificateAdd(c *command.Call) (err error) {
 		}
 	}
 	in := api.CertificateFiles{Certificate: files[0], Key: files[1], Force: c.CLI.Bool("force")}
+	if err := confirmDisplaced(c, in); err != nil {
+		return err
+	}
+
 	x, err := command.InvokeWith(c, c.API.AddCertificate, in)
 	if err != nil {
 		return err
 	}
 	return certificatePrint(c, x)
+}
+
+// confirmDisplaced asks before a certificate replaces automatic ones. A script is not asked, and gets the API's warning.
+func confirmDisplaced(c *command.Call, in api.CertificateFiles) error {
+	leaf, _, invalid := doorcerts.Parse(in.Certificate, in.Key, c.Now())
+	if invalid != nil || !c.Terminal.In {
+		return nil //nolint:nilerr // The API explains what is wrong with the files.
+	}
+
+	all, err := command.ListAll(c, c.API.Certificates)
+	if err != nil {
+		return err
+	}
+	displaced := doorcerts.Displaced(all.Items, leaf.Hosts, c.Now())
+	if len(displaced) == 0 {
+		return nil
+	}
+	return c.Confirm("%s. Continue", doorcerts.DescribeDisplaced(displaced, leaf.Issuer))
 }
 
 func certificatePrint(c *command.Call, x api.DoorCertificate) error {

@@ -420,7 +420,7 @@ func engineWarnings(n api.Node, load peer.Load) []api.Warning {
 				"renew it on the server, which gets no users without a valid one"))
 		}
 		// Only a person can tell a hung engine from one that is computing.
-		ifHung := "; if it is hung, move its users with " + drain + " --move"
+		ifHung := "; if it is hung, move its users with " + drain + " --move, and activate it again after the repair"
 		switch {
 		case e.Health == peer.Dead || e.Health == peer.Unhealthy:
 			next := "usher node show " + n.Name + " shows the result of the last health probe"

@@ -110,6 +110,16 @@ run_silences() {
   guest 3 ip address add 10.0.0.11/24 dev eth0
 }
 
+add_gunicorns() {
+  local name port=8001
+  expect "busy makes room, because a node has at most 16 engines" guest 1 usher application remove --yes busy
+  for name in deadlock lock slow; do
+    expect "the Gunicorns of $name are added" guest 1 usher application add "$name" --host "$name.example.com" \
+      --setting door.head_timeout=1m --engine "http://10.0.0.3:$port" --engine "http://10.0.0.3:$((port + 1))"
+    port=$((port + 2))
+  done
+}
+
 # run_hangs BALANCER starts new Gunicorns, because it leaves one deadlocked. Their threads keep the workers' own timeout from ending that.
 run_hangs() {
   local port
@@ -118,6 +128,7 @@ run_hangs() {
       gunicorn --chdir /root --threads 16 --bind "10.0.0.3:$port" hung
   done
   for port in {8001..8006}; do expect "Gunicorn on port $port responds" soon responds "10.0.0.3:$port"; done
+  [ "$1" != usher ] || add_gunicorns
   sleep 8 # Both balancers need up to six seconds to react.
 
   step "$1: Gunicorn deadlocks, computes and is slow"

@@ -41,7 +41,7 @@ start_servers() {
 }
 
 set_up_usher() {
-  local n name port=8001
+  local n
   for n in 1 2; do expect "usher installs" guest "$n" /root/install.sh /root/binary; done
   expect "usher init" guest 1 usher init --start
   guest 1 usher join-token create --quiet >"$work/n2/root/token"
@@ -59,11 +59,6 @@ set_up_usher() {
     --setting 'engine.health_probe=/health 200' --engine http://server-a --engine http://server-b
   expect "the servers with one thread are added" guest 1 usher application add busy --host busy.example.com \
     --engine http://10.0.0.21 --engine http://10.0.0.22
-  for name in deadlock lock slow; do
-    expect "the Gunicorns of $name are added" guest 1 usher application add "$name" --host "$name.example.com" \
-      --setting door.head_timeout=1m --engine "http://10.0.0.3:$port" --engine "http://10.0.0.3:$((port + 1))"
-    port=$((port + 2))
-  done
   expect "a stopping door waits for keepalived" guest 1 usher setting set door.shutdown_delay 6s
 }
 

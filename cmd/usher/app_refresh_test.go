@@ -37,7 +37,7 @@ func TestCommandsAskBeforeAnIncrementalScriptLosesItsOutput(t *testing.T) {
 			return runCommand(t, f, server, append(args, flags...)...)
 		}
 		wantParts(t, run(), "sales would lose its output. Continue?", "add --yes", "!"+api.ParamDiscardOutput)
-		wantParts(t, run("--yes"), api.ParamDiscardOutput, "!add --yes")
+		wantParts(t, run("--yes"), api.ParamDiscardOutput, "!add --yes", "warning: sales would lose its output")
 	}
 }
 
@@ -79,5 +79,38 @@ func TestCommandsSayWhichDataOpenPagesHave(t *testing.T) {
 	server.on("GET /v1/apps/sales", app)
 	for _, args := range [][]string{{"app", "list"}, {"app", "show", "sales"}} {
 		wantParts(t, runCommand(t, f, server, args...), "  DATA OF", old.Format(":04:05"), "one is waiting")
+	}
+}
+
+func TestAppCommandsSayWhatAChangeLoses(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	files := writeFiles(t, t.TempDir(), map[string]string{
+		"pw": "x", "silent/app.R": "run()", "scratch/app.R": "run()", "scratch/usher-app.yaml": "data: false",
+	})
+	idle := api.App{Name: "sales", Document: "apps:sales", Deployments: []api.Deployment{{}}}
+	inUse := idle
+	inUse.Nodes = []api.AppNode{{Users: 2, Error: "the password is wrong"}}
+	inUse.Refresh = &api.AppRefresh{Newest: commandtest.Ago(time.Hour)}
+
+	const endPages = "usher session close for each session in usher session list --document apps:sales"
+	for _, tt := range []struct {
+		line  string
+		app   api.App
+		parts []string
+	}{
+		{"secret set PASSWORD --app sales --file ./pw", inUse, []string{"go on following refresh.live", endPages}},
+		{"secret set PASSWORD --app sales --file ./pw", idle, []string{"is set", "!open pages"}},
+		{"secret remove PASSWORD --app sales --yes", inUse, []string{"no longer follow refresh.live", endPages}},
+		{"app remove sales --keep-data", inUse, []string{"usher file get apps/sales/.app-output.tar", "add --yes"}},
+		{"app remove sales --yes", inUse, []string{"usher file get apps/sales/.app-output.tar", "is removed"}},
+		{"app remove sales --yes", idle, []string{"is removed", "!usher file get"}},
+		{"app show sales", inUse, []string{"the password is wrong"}},
+		{"app deploy ./silent --name sales", idle, []string{"has saved files beside its code", "has started"}},
+		{"app deploy ./scratch --name sales", idle, []string{"!has saved files", "has started"}},
+	} {
+		server.fill()
+		server.on("GET /v1/apps/sales", tt.app)
+		server.on("POST /v1/apps/sales/trial", trials(api.Trial{State: api.TrialReady, Written: []string{"/written"}}))
+		wantParts(t, runCommand(t, f, server, strings.Fields(strings.ReplaceAll(tt.line, "./", files+"/"))...), tt.parts...)
 	}
 }

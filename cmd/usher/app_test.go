@@ -47,6 +47,7 @@ func (a *fakeAPI) fillApps() {
 	a.on("POST /v1/apps/sales/rollback", api.PublishLine{Published: &api.Published{Files: 1, At: 813}})
 	a.on("POST /v1/apps/sales/remove", api.PublishLine{Published: &api.Published{Files: 1, At: 814}})
 	a.on("POST /v1/apps/sales/trial",
+		trials(api.Trial{State: api.TrialWaiting, Detail: "the files have not arrived"}), // A deployment first asks for written files.
 		trials(api.Trial{State: api.TrialWaiting, Detail: "the files have not arrived"}),
 		trials(api.Trial{State: api.TrialStarting, Output: []string{"Installed 3 packages"}}),
 		trials(api.Trial{State: api.TrialReady, Version: "0a1b2c3d"}, api.Trial{State: api.TrialSkipped, Detail: "the node is down"}))

@@ -262,7 +262,11 @@ func (s *Server) postReload(r *http.Request) (result any) {
 	case result != nil:
 		return result
 	case p != nil && p.ready:
-		return engine.ReloadResult{DurationMS: time.Since(began).Milliseconds(), Message: "restarted with version " + p.version.id}
+		message := "restarted with version " + p.version.id
+		if p.version.isLive() && p.app.outdatedPages(time.Now()) > 0 {
+			message += "; open pages no longer follow refresh.live until they are reloaded"
+		}
+		return engine.ReloadResult{DurationMS: time.Since(began).Milliseconds(), Message: message}
 	case !done:
 		if p != nil {
 			p.app.end(p, errUnused, time.Now())
@@ -323,5 +327,6 @@ func (s *Server) beginReload(a *app, fence uint64) (*process, any) {
 		a.end(a.reload, errUnused, time.Now())
 	}
 	a.reload = s.start(a, a.newest())
+	a.reload.isReload = true
 	return a.reload, nil
 }

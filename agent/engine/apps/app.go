@@ -170,8 +170,10 @@ type process struct {
 	modified atomic.Pointer[map[int64]bool] // the Unix times of the files in its copy; the lock does not guard this
 	public   map[string]bool                // the paths that a static app serves
 
-	follows *version // the later version whose output it has got, or nil; see runs
-	live    liveCopy
+	follows  *version // the later version whose output it has got, or nil; see runs
+	frozen   bool     // it gets no further output; see freeze
+	isReload bool     // a reload has started it, rather than a deployment's trial
+	live     liveCopy
 
 	cursor    string    // the cursor to pass in the next GET sessions to this process
 	pollAfter time.Time // if the process does not offer GET sessions, when to try again
@@ -411,6 +413,9 @@ func (a *app) accept(p *process) {
 	a.versions = a.versions[slices.Index(a.versions, v):]
 	if p == a.reload || replaces {
 		a.crashes = 0
+	}
+	if p.isReload {
+		a.freeze(p.number)
 	}
 	if p == a.reload {
 		a.outdate(p.number)

@@ -75,6 +75,12 @@ func KeepsData(folder fs.FS) bool {
 	return err == nil && s.keepsData()
 }
 
+// DeclaresData reports whether the app in a folder has the key data, with either value.
+func DeclaresData(folder fs.FS) bool {
+	s, err := settingsIn(folder)
+	return err == nil && s.Data != nil
+}
+
 func settingsIn(folder fs.FS) (s settings, _ error) {
 	text, err := readSettings(folder)
 	if err != nil {

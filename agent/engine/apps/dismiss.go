@@ -91,6 +91,27 @@ func (a *app) dismiss(all []*process, now time.Time) {
 	}
 }
 
+// endUnused ends the result of unused. A process with data that a new secret has replaced gets the time for its writes that a deployment
+// would give it.
+func (a *app) endUnused(all []*process, now time.Time) {
+	var renewed []*process
+	for _, p := range all {
+		hasData := p.version.single || a.hasFolder
+		if p.renewed && hasData {
+			renewed = append(renewed, p)
+		} else {
+			a.end(p, errUnused, now)
+		}
+	}
+
+	// The writes are observed only once a stop has been requested, so the first call cannot decide.
+	if len(renewed) > 0 && now.Sub(a.stopRequested) > stopLapses {
+		a.requestStop(now)
+		return
+	}
+	a.dismiss(renewed, now)
+}
+
 // advanceStop takes the next step of a stop that the agent wants, and returns its state. held says that the agent holds new requests.
 func (a *app) advanceStop(held bool, now time.Time) string {
 	isReady := func(p *process) bool { return p.ready }

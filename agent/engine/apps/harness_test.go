@@ -45,6 +45,7 @@ type testServer struct {
 	probes               atomic.Int32
 	overlaps             atomic.Int32 // starts while another process was alive
 	usage                sync.Map     // meter.Usage by process ID
+	opened               sync.Map     // an *os.File by process ID
 }
 
 const fakeStart = 3 * time.Second
@@ -102,6 +103,14 @@ func (w *testServer) freeAddress(int) (string, error) {
 
 func (w *testServer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	return w.host.DialContext(ctx, network, addr)
+}
+
+func (w *testServer) openFiles(_ context.Context, pid int) (paths []string) {
+	if f, ok := w.opened.Load(pid); ok {
+		path, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", f.(*os.File).Fd()))
+		paths = append(paths, path)
+	}
+	return paths
 }
 
 func (w *testServer) Measure(context.Context, []int) map[int]meter.Usage {

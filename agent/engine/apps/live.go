@@ -7,16 +7,24 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
 )
 
-// With refresh.live, an app's current processes get each new output, instead of being replaced by the process that has tried it.
+// With refresh.live, the processes with an app's current code get each new output, instead of being replaced by the process that has tried it.
 // See ADR 0122.
 //
 //	process/app/output  <-- exchange -->  process/output-1/output      the new copy, and afterward the replaced one
 //	                                      process/output-1-read-only   the targets of its links; see share
 
-const noLiveText = "this node's system cannot exchange directories, so open pages keep their data despite refresh.live"
+const (
+	noLiveText = "this node's system cannot exchange directories, so open pages keep their data despite refresh.live"
+	frozenText = "the process gets no further output, so its open pages keep their data until they are reloaded"
+
+	closeWithin = 5 * time.Second // how long a process may go on reading the output that has been replaced
+)
 
 // liveCopy is what a process keeps in its directory for refresh.live. app.exchanging guards it.
 type liveCopy struct {
@@ -43,16 +51,30 @@ func (p *process) runs() *version { return cmp.Or(p.follows, p.version) }
 
 // followers returns the processes that should get the output with which p has just started. The caller holds the lock.
 func (a *app) followers(p *process) []*process {
-	// A deployment or reload is meant to replace the processes.
-	if p.ended != nil || p == a.reload {
+	// A reload is meant to replace the processes.
+	if p.ended != nil || p.isReload {
 		return nil
 	}
 
 	return where(a.processes, func(q *process) bool {
-		isCurrent := q.ready && !q.outdated
+		mayFollow := q.ready && !q.frozen
 		isEarlier := slices.Index(a.versions, q.runs()) < slices.Index(a.versions, p.version)
-		return isCurrent && isEarlier && q.version.codeID() == p.version.codeID()
+		return mayFollow && isEarlier && q.version.codeID() == p.version.codeID()
 	})
+}
+
+// freeze keeps further output from the processes that have started before the given number. The caller holds the lock.
+func (a *app) freeze(before int) {
+	for _, p := range a.processes {
+		if p.number >= before || p.frozen {
+			continue
+		}
+
+		p.frozen = true
+		if p.ready && p.version.isLive() {
+			a.log.add(fmt.Sprintf("[%d] usher: %s", p.number, frozenText))
+		}
+	}
 }
 
 // finishStart makes a process ready that has passed its checks, unless it only had to try new output for others.
@@ -62,7 +84,7 @@ func (s *Server) finishStart(ctx context.Context, p *process) {
 	if p.version.isLive() {
 		a.exchanging.Lock()
 		defer a.exchanging.Unlock()
-		followers = s.passOutput(p)
+		followers = s.withoutHolders(ctx, p.version, s.passOutput(p))
 	}
 
 	s.update(func() {
@@ -70,7 +92,7 @@ func (s *Server) finishStart(ctx context.Context, p *process) {
 			q.follows = p.version
 		}
 
-		// Meanwhile, a new secret may have outdated the followers, or a deployment may have taken p for its trial.
+		// New users need p if the followers are outdated, as after a new secret. A deployment needs it for its trial.
 		isSpare := p != a.reload && slices.ContainsFunc(followers, func(q *process) bool { return q.ended == nil && !q.outdated })
 		switch {
 		case p.ended != nil || ctx.Err() != nil:
@@ -96,11 +118,52 @@ func (s *Server) passOutput(p *process) (done []*process) {
 		} else if err := s.exchangeOutput(q, p.version); err != nil {
 			out.note(oneLine("cannot give the process the new output, so its open pages keep their data: "+err.Error(), maxLine))
 		} else {
-			out.note("the process now has the output of " + p.version.output.Began.Format(time.RFC3339))
 			done = append(done, q)
 		}
 	}
 	return done
+}
+
+// withoutHolders returns the processes that have let go of their replaced output. The others, such as one with an open database, would serve
+// old data to everyone. They become outdated, but their pages still get the files that they read again.
+func (s *Server) withoutHolders(ctx context.Context, v *version, all []*process) (done []*process) {
+	ctx, cancel := context.WithTimeout(ctx, closeWithin)
+	defer cancel()
+
+	for _, p := range all {
+		held := s.heldFile(p)
+		for held != "" && cadence.Sleep(ctx, time.Second) == nil {
+			held = s.heldFile(p)
+		}
+
+		out := &output{log: &p.app.log, process: p.number}
+		if held != "" {
+			const text = "the process keeps %s of an earlier output open, so it gets no new users; open the file for each use instead"
+			out.note(oneLine(fmt.Sprintf(text, held), maxLine))
+			continue
+		}
+		out.note("the process now has the output of " + v.output.Began.Format(time.RFC3339))
+		done = append(done, p)
+	}
+	return done
+}
+
+// heldFile returns the name of a file of an earlier output that a process has open, or "".
+func (s *Server) heldFile(p *process) string {
+	var pid int
+	s.locked(func() { pid = p.pid })
+	dir, _ := filepath.EvalSymlinks(p.dir) // The system reports paths without links.
+
+	for _, path := range s.o.system.openFiles(s.ctx, pid) {
+		name, isOwn := strings.CutPrefix(path, dir+"/")
+		top, _, _ := strings.Cut(name, "/")
+		isStaged := strings.HasPrefix(top, OutputDir+"-") && top != filepath.Base(p.live.targets)
+		isFirstTarget := strings.HasPrefix(name, readOnlyDir+"/"+OutputDir+"/")
+		if isOwn && (isStaged || isFirstTarget) {
+			return strings.TrimSuffix(filepath.Base(name), " (deleted)")
+		}
+	}
+	return ""
 }
 
 // exchangeOutput replaces the output in the copy of a running process with that of v. The app can plant links anywhere in its copy, so

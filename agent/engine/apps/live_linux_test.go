@@ -83,24 +83,30 @@ func TestLiveProcessGetsNoOutputThatBreaksTheApp(t *testing.T) {
 	})
 }
 
-func TestOutdatedProcessStaysOutdatedDespiteLive(t *testing.T) {
-	for name, outdate := range map[string]func(*scriptServer){
-		"code":   func(w *scriptServer) { w.deploy("a/main", "two") },
-		"secret": func(w *scriptServer) { w.api("PUT", "secrets", `{"tag":"t","hosts":{"a":"apps.example"}}`) },
-		"reload": func(w *scriptServer) { w.api("POST", "reload", `{"document":"a","timeout_seconds":60}`) },
-		"deployment of the same files": func(w *scriptServer) {
-			w.refresh(writes("output/x", "deployed"))
-			w.api("POST", "trial", `{"document":"a","id":"1","secrets_tag":"t"}`)
-			w.wait(10 * time.Second)
-		},
+func TestProcessThatKeepsItsOutputOpenGetsNoNewUsers(t *testing.T) {
+	for name, tt := range map[string]struct {
+		settings string
+		openFor  time.Duration
+		holds    bool
+	}{
+		"a database":           {liveApp, time.Hour, true},
+		"a read-only database": {liveApp + "read_only: [output]", time.Hour, true},
+		"a long read":          {liveApp, fakeStart + 4*time.Second, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withOpenPage(t, liveApp, func(w *scriptServer) {
-				outdate(w)
-				w.produce("second")
-				w.has(w.dataOf("u"), "200 ", "!second")
-				w.equal("the data of a new user", w.dataOf("new"), "200 second")
-				w.has(w.api("GET", "versions", ""), `"outdated":true`)
+			withOpenPage(t, tt.settings, func(w *scriptServer) {
+				file, err := os.Open(filepath.Join(w.firstCopy(), copyDir, "output/x"))
+				testkit.OK(w, err)
+				defer file.Close()
+				w.opened.Store(1, file)
+				defer time.AfterFunc(tt.openFor, func() { w.opened.Delete(1) }).Stop()
+
+				for _, text := range []string{"second", "third"} {
+					w.produce(text)
+					w.equal("a file that the open page reads again", w.dataOf("u"), "200 "+text)
+				}
+				w.equal("a new user gets another process", !strings.Contains(w.page("new", "/a/"), "in process 1."), tt.holds)
+				w.equal("the log says why", strings.Contains(w.appLog(), "keeps x of an earlier output open"), tt.holds)
 			})
 		})
 	}

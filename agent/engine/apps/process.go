@@ -50,11 +50,16 @@ type system interface {
 	dial(ctx context.Context, network, addr string) (net.Conn, error)
 	run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o supervise.Options) error
 	Measure(ctx context.Context, pids []int) map[int]meter.Usage
+	openFiles(ctx context.Context, pid int) []string // of the process and its descendants
 }
 
 type localSystem struct{ meter.Trees }
 
 func (*localSystem) landlock() (int, error) { return sandbox.Version() }
+
+func (*localSystem) openFiles(ctx context.Context, pid int) []string {
+	return meter.OpenFiles(ctx, pid)
+}
 
 func (*localSystem) userID() int { return os.Geteuid() }
 
@@ -502,9 +507,7 @@ func (s settings) memoryAdvice() string {
 func (s *Server) adjust(a *app, now time.Time) {
 	a.forget(now)
 	s.advanceTrials(a)
-	for _, p := range a.unused(now, s.room) {
-		a.end(p, errUnused, now)
-	}
+	a.endUnused(a.unused(now, s.room), now)
 	a.limitOutdated(now)
 
 	for _, p := range a.processes {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"math"
 	"net/http"
 	"os"
 	"os/exec"
@@ -50,9 +51,13 @@ func (s *Server) putSecrets(r *http.Request) any {
 	s.update(func() {
 		was, s.secrets = s.secrets, is
 		for name, a := range s.apps {
-			if x, y := was.Apps[name], is.Apps[name]; x.Withheld != y.Withheld || !maps.EqualFunc(x.Variables, y.Variables, bytes.Equal) {
+			before, after := was.Apps[name], is.Apps[name]
+			if before.Withheld != after.Withheld || !maps.EqualFunc(before.Variables, after.Variables, bytes.Equal) {
 				a.renew()
 				a.log.add("usher: the app's secrets have changed")
+			}
+			if revokes(before, after) {
+				a.freeze(math.MaxInt)
 			}
 			if (was.Hosts[name] == "") != (is.Hosts[name] == "") { // Some frameworks learn their path when they start.
 				a.renew()
@@ -67,6 +72,15 @@ func (s *Server) putSecrets(r *http.Request) any {
 		}
 	}
 	return nil
+}
+
+// revokes reports whether a change takes a secret away from an app. The processes that have it must then get no new data.
+func revokes(before, after engine.AppSecrets) bool {
+	isGone := func(name string) bool {
+		_, stays := after.Variables[name]
+		return !stays
+	}
+	return after.Withheld != "" || slices.ContainsFunc(names(before.Variables), isGone)
 }
 
 // renew sends all new sessions to processes that start from now on, and retries the versions that have failed. Unlike a reload, it

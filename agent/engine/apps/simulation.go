@@ -27,6 +27,8 @@ func (*Simulation) hasCertificates() bool            { return false }
 func (*Simulation) freeBytes(string) (uint64, error) { return 1 << 40, nil }
 func (*Simulation) memory() (free, total uint64)     { return 16 << 30, 16 << 30 }
 
+func (*Simulation) openFiles(context.Context, int) []string { return nil }
+
 // Measure reports that the programs use nothing.
 func (*Simulation) Measure(context.Context, []int) map[int]meter.Usage { return nil }
 

@@ -94,10 +94,8 @@ func list(c *command.Call) error {
 				if n.Version != "" && !slices.Contains(versions, n.Version) {
 					versions = append(versions, n.Version)
 				}
-				if n.Error != "" {
-					failures = append(failures, fmt.Sprintf("%s on %s: %s", a.Name, output.NodeName(n.Node), n.Error))
-				}
 			}
+			failures = append(failures, failuresOf(a)...)
 			// Its own row says enough about an app whose processes are current.
 			if slices.ContainsFunc(a.Nodes, hasOutdated) {
 				for _, row := range runningRows(c, a, withData) {
@@ -125,6 +123,16 @@ func list(c *command.Call) error {
 		o.Warnings(failures)
 		o.Missing(l.Missing)
 	})
+}
+
+// failuresOf describes what is wrong with an app on each node.
+func failuresOf(a api.App) (texts []string) {
+	for _, n := range a.Nodes {
+		if n.Error != "" {
+			texts = append(texts, fmt.Sprintf("%s on %s: %s", a.Name, output.NodeName(n.Node), n.Error))
+		}
+	}
+	return texts
 }
 
 func hasOutdated(n api.AppNode) bool {

@@ -66,17 +66,30 @@ func confirmReplacement(c *command.Call, all []api.App, name string) error {
 }
 
 // confirmNewData asks before a deployment adds data: true to an app that has saved files, because its data folder will not have them.
+// Without that key, it warns that the files are discarded, because an author's token may not read the cluster's warnings.
 func confirmNewData(c *command.Call, all []api.App, dir, name string) error {
 	i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name })
-	if i < 0 || !engine.KeepsData(os.DirFS(dir)) {
+	keeps := engine.KeepsData(os.DirFS(dir))
+	declines := !keeps && engine.DeclaresData(os.DirFS(dir))
+	if i < 0 || declines {
 		return nil
 	}
+
 	trials, err := command.Request(c, func(ctx context.Context) (api.List[api.Trial], error) {
 		return c.API.TryApp(ctx, name, api.TrialSpec{Revision: all[i].Deployments[0].Revision}) // Without an ID, this starts nothing.
 	})
-	if err != nil || !slices.ContainsFunc(trials.Items, func(t api.Trial) bool { return len(t.Written) > 0 }) {
+	hasWritten := slices.ContainsFunc(trials.Items, func(t api.Trial) bool { return len(t.Written) > 0 })
+	if !keeps && hasWritten {
+		warn(c, name+" has saved files beside its code, which it loses whenever it stops; "+
+			`to keep them, add "data: true" to usher-app.yaml, or else "data: false"`)
+	}
+	if !keeps {
+		return nil // An error has only cost the warning.
+	}
+	if err != nil || !hasWritten {
 		return err
 	}
+
 	warn(c, "with data: true, "+name+" starts without the files that it has saved so far. These folders keep them for a week; "+
 		"those with * appear when the app stops:")
 	for _, t := range trials.Items {

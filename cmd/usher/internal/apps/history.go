@@ -79,6 +79,7 @@ func show(c *command.Call) error {
 		o.Section(runningHead(hasScript(a)), runningRows(c, a, hasScript(a)))
 		o.Table([]string{"NUMBER", "DEPLOYED", "BY", "RESULT", "DATA AS OF"}, rows)
 		printRefreshes(c, o, a)
+		o.Warnings(failuresOf(a))
 		o.Missing(a.Missing)
 	})
 }

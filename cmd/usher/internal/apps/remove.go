@@ -8,6 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
 )
 
 func remove(c *command.Call) error {
@@ -22,7 +23,13 @@ func remove(c *command.Call) error {
 	case spec.KeepData:
 		question = "remove app %s, with its secrets"
 	}
+
 	announceStop(c, a)
+	if a.Refresh != nil && !a.Refresh.Newest.IsZero() {
+		archive := output.ShellQuote(api.AppsLibrary + "/" + name + "/" + fsm.OutputFile)
+		warn(c, "the output of the app's script is deleted even with --keep-data. If the script is incremental, that is its history; "+
+			"usher file get "+archive+" saves it")
+	}
 	if err := c.Confirm(question, name); err != nil {
 		return err
 	}

@@ -30,6 +30,9 @@ func ConfirmDiscard(c *command.Call, change func(context.Context) (api.Published
 	if err := c.Confirm("%s. Continue", p.Detail); err != nil {
 		return done, err
 	}
+	if c.CLI.Bool("yes") {
+		c.Warn("%s", p.Detail)
+	}
 	return change(api.DiscardingOutput(c.Ctx))
 }
 

@@ -424,7 +424,23 @@ func secretSet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
+	noteOpenPages(c, "keep the old value until they are reloaded, and go on following refresh.live")
 	return c.Print(s, func(o *output.Printer) { o.Line("secret %s is set", s.Name) })
+}
+
+// noteOpenPages says what the change of an app's secret means for its open pages, if it has any.
+func noteOpenPages(c *command.Call, effect string) {
+	if !c.CLI.IsSet("app") {
+		return
+	}
+
+	a, _ := command.InvokeWith(c, c.API.App, c.CLI.String("app")) // The app need not exist yet.
+	if !slices.ContainsFunc(a.Nodes, func(n api.AppNode) bool { return n.Users > 0 }) {
+		return
+	}
+	fmt.Fprintf(c.Stderr, "open pages of %s %s\nto end them, run usher session close for each session in usher session list --document %s\n",
+		a.Name, effect, output.ShellQuote(a.Document))
 }
 
 func secretList(c *command.Call) error {
@@ -452,5 +468,7 @@ func secretRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
+	noteOpenPages(c, "keep the value until they are reloaded, and no longer follow refresh.live")
 	return c.Print(struct{}{}, func(o *output.Printer) { o.Line("secret %s is deleted", c.Arg(0)) })
 }

@@ -122,7 +122,7 @@ func (b *backend) Local() rpc.Local {
 		Version: b.version, Started: b.started, Door: b.addrs.Door, API: b.addrs.API,
 		Engines: []rpc.LocalEngine{},
 		Notices: slices.Concat(reported, wrongClocks(b.View(), b.store.WrongClocks()), b.projection.BrokenRules(reported),
-			admin.DuplicateLicenseWarnings(b.View(), b.Now()), b.forks()),
+			admin.DuplicateLicenseWarnings(b.View(), b.Now()), b.forks(), expiredCertificates(b.newcomers.certs)),
 	}
 	if ends := b.apiCerts.EndsSoon(); !ends.IsZero() {
 		out.Notices = append(out.Notices, node.Notice{About: "API certificate",
@@ -133,6 +133,7 @@ func (b *backend) Local() rpc.Local {
 	out.Stalling = b.store.Stalling()
 	out.OwnFolders = b.files.OwnFolders()
 	out.Refuses = b.newcomers.refused()
+	out.Causes = b.newcomers.causes()
 	out.Outages = b.newcomers.outages()
 	out.SignIn = b.projection.LastSignIn()
 	for _, d := range b.store.Differing() {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -133,6 +134,34 @@ func (n newcomers) refusedByCluster() string {
 		return why
 	}
 	return n.View().NewcomersRefused(fsm.StampOf(n.Now()))
+}
+
+// causes lists the reasons to refuse new users that have no critical warning of their own.
+func (n newcomers) causes() []rpc.Cause {
+	v := n.View()
+	all := []rpc.Cause{
+		{Name: "settings", Reason: n.door.SettingsFault(), IsLocal: true},
+		{Name: "sign-in", Reason: n.door.SignInFault(), IsLocal: true},
+		{Name: "https", Reason: n.ports.Refusal(), IsLocal: true},
+		{Name: "closed", Reason: grant.AllClosed(v)},
+		{Name: "seats", Reason: v.NewcomersRefused(fsm.StampOf(n.Now()))},
+	}
+	return slices.DeleteFunc(all, func(c rpc.Cause) bool { return c.Reason == "" })
+}
+
+// expiredCertificates returns a notice for each of the door's certificate files if several have expired. certificate_ends has one ID for
+// all of them, so an old one would hide the next.
+func expiredCertificates(store *certs.Store) (out []node.Notice) {
+	hosts := store.ExpiredHosts()
+	if len(hosts) < 2 {
+		return nil
+	}
+
+	for _, host := range hosts {
+		text := "the door certificate for " + host + " has expired: replace its files"
+		out = append(out, node.Notice{About: "certificate " + host, Text: text, Critical: true})
+	}
+	return out
 }
 
 // outages lists the applications that have lost their last open engine.

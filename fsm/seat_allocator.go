@@ -376,7 +376,8 @@ func (v View) NewcomersRefused(now Stamp) string {
 		}
 	}
 
-	if UserSource.In(v) == SourceNone && v.anonymousUsersNeedSeats() {
+	hasSeatsForNames := s.owned.room(SeatNamed, &s.count) > 0 || s.owned.room(SeatDocument, &s.count) > 0
+	if hasSeatsForNames && UserSource.In(v) == SourceNone && v.anonymousUsersNeedSeats() {
 		return "the remaining license seats require identified users, but user.source is none"
 	}
 	return s.assignmentsRefused(LicenseAssign.In(v))

@@ -648,6 +648,21 @@ func TestNewcomersAreReportedAsRefusedOnlyIfTheyExpectASeat(t *testing.T) {
 	}
 }
 
+func TestAnonymousUsersWhoFindNoSessionSeatAreNotAskedToIdentifyThemselves(t *testing.T) {
+	r := newReplica(t).init()
+	r.upgrade(LevelSharedEngines)
+	r.license(Term{Kind: SeatSession, Count: 1})
+	urls := []string{"http://10.0.0.8"}
+	r.must(&PutApplication{Application: Application{
+		Name: "qv", Hosts: []string{"qv.example"}, Seats: true, EngineURLs: urls, SharedURLs: urls, EngineNames: []string{"qv"},
+	}})
+	r.must(take(1, "", ""))
+
+	if got, want := r.f.View().NewcomersRefused(r.f.View().now), "all license seats are taken"; got != want {
+		t.Errorf("NewcomersRefused() = %q, want %q", got, want)
+	}
+}
+
 func TestAnonymousUsersOfASharedEngineAreReportedAsRefused(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(LevelSharedEngines)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
 )
 
 // pagedWithin covers the detection of a fault or its end, the tracker's wait, and the pause between two messages.
@@ -208,5 +209,66 @@ func TestFirstApplicationDoesNotPageAgainBeforeItsEngineRuns(t *testing.T) {
 		time.Sleep(pagedWithin)
 		p.wantStates("new_users_refused", "began")
 		p.wantStates("application_unavailable")
+	})
+}
+
+func TestOutageOfOneApplicationHidesNoOtherCause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, wiki, _ := newTwoApplications(t)
+		client := c.Node(1).API()
+		spec := api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"hr"}, Seats: true}
+		c.succeeds(client.PutApplication(t.Context(), "hr", spec))
+		c.succeeds(client.ApplyLicense(t.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;5\nSESSION_CALS;1"}))
+		p := newPager(c)
+		wiki.down()
+		time.Sleep(pagedWithin)
+
+		user := c.NewBrowser(c.Node(1)).OnHost("hr.example")
+		for range 2 { // A client that never returns its cookie does not keep a seat.
+			user.Get("/")
+		}
+		time.Sleep(pagedWithin)
+		p.wantStates("new_users_refused/cause/seats", "began")
+
+		// The seats now have the common ID too, but receivers know that one only for the outage.
+		wiki.up()
+		time.Sleep(pagedWithin)
+		p.wantStates("new_users_refused/cause/seats", "began")
+
+		c.succeeds(client.ApplyLicense(t.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;5\nSESSION_CALS;9"}))
+		time.Sleep(2 * pagedWithin)
+		p.wantStates("new_users_refused/cause/seats", "began", "ended")
+	})
+}
+
+// Only the door at which a user has tried to sign in knows of the failure, and that need not be the central node.
+func TestFailingSignInAtOneDoorIsPagedDuringAnotherOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var engines []*fakeEngine
+		c := New(t, 3, func(n *Node) { engines = append(engines, newFakeEngine(t, n)) })
+		directory := startDirectory(t, c)
+		spec := api.ProviderChange{Secret: ldaptest.ServicePassword, ProviderSpec: api.ProviderSpec{
+			Kind: "ldap", URLs: []string{"ldap://127.0.0.1"}, BindName: ldaptest.ServiceName, Allow: []string{"everybody"},
+		}}
+		c.succeeds(c.Node(1).API().PutProvider(t.Context(), "corp", spec))
+		c.requireSignIn()
+		p := newPager(c)
+		for _, e := range engines {
+			e.down()
+		}
+		time.Sleep(pagedWithin)
+
+		door := c.Up()[0]
+		if door == c.WaitCentral() {
+			door = c.Up()[1]
+		}
+		directory.Lock(func() { directory.Deaf = true })
+		ada := c.NewBrowser(door)
+		ada.client.Timeout = time.Minute
+		ada.submitPassword(ada.passwordForm(), "ada", "ada pass")
+		time.Sleep(2 * pagedWithin)
+		p.wantStates("notice/"+door.Name+"/refused+sign-in", "began")
 	})
 }

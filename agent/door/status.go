@@ -204,11 +204,19 @@ func (d *Door) Refuses() string {
 	case dir == nil:
 		return "the door does not know the cluster's engines yet"
 	case set.areUnusable():
-		return "this node cannot use the cluster's settings (see usher status on that node)"
+		return d.SettingsFault()
 	case len(dir.Engines) == 0:
 		return placement.NoEngine
 	}
 	return cmp.Or(set.availability(d.balancer.Engines(dir, set.forBalancer(), ""), false), set.providerFault())
+}
+
+// SettingsFault returns what Refuses says if the door has no usable settings, and otherwise "".
+func (d *Door) SettingsFault() string {
+	if d.cfg.Directory() == nil || !d.settings().areUnusable() {
+		return ""
+	}
+	return "this node cannot use the cluster's settings (see usher status on that node)"
 }
 
 // SignInFault returns why a required sign-in fails at this door, or "". Refuses reports it only if all applications have an open engine.

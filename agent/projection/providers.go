@@ -25,7 +25,7 @@ func directoryConfig(row *fsm.Provider) ldap.Config {
 
 const watchEvery = 30 * time.Second
 
-// watchDirectory periodically retries an LDAP directory that has failed, until ctx ends.
+// watchDirectory periodically retries an LDAP directory that has failed, and reports what it withholds, until ctx ends.
 func (p *Projection) watchDirectory(ctx context.Context) {
 	for {
 		select {
@@ -35,6 +35,7 @@ func (p *Projection) watchDirectory(ctx context.Context) {
 		}
 		if d := p.watched.Load(); d != nil {
 			d.Watch(ctx)
+			p.Notices.Set("directory permission", d.Warning(), p.Now())
 		}
 	}
 }

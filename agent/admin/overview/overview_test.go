@@ -251,3 +251,17 @@ func TestNodeWarningsSayWhatToDo(t *testing.T) {
 		t.Errorf("nodeWarnings = %v, want %q", got, want)
 	}
 }
+
+func TestNodeThatAloneCannotReachTheCentralNodeIsNamed(t *testing.T) {
+	nodes := []api.Node{{ID: "a", Name: "n1", Central: true}, {ID: "b", Name: "n2"}, {ID: "c", Name: "n3"}}
+	cutOff := &peer.Peer{Status: peer.StatusAlive, Load: peer.Load{Unreachable: []peer.ID{"a"}}}
+	for want, third := range map[string]*peer.Peer{
+		"n2 cannot reach the central node n1": {Status: peer.StatusAlive},
+		"n1 is running, but does not respond": cutOff,
+	} {
+		s := State{Raft: rest.RaftStatus{Quorum: true}, Peers: PeersByID{"b": cutOff, "c": third}, unreachable: []peer.ID{"a"}}
+		if w := s.nodeWarnings(nodes); len(w) != 1 || w[0].ID != "node_failed/n1" || !strings.Contains(w[0].Text, want) {
+			t.Errorf("the warnings are %q, want node_failed/n1 with %q", w, want)
+		}
+	}
+}

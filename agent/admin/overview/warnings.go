@@ -118,7 +118,8 @@ func NewWarning(code string, about api.WarningObject, text, next string) api.War
 // collectWarnings returns the warnings about the cluster, most urgent first.
 func (s State) collectWarnings() []api.Warning {
 	nodes := s.Nodes()
-	out := slices.Concat(s.newUserWarnings(), s.outageWarnings(), s.quorumWarnings(), s.nodeWarnings(nodes), SiteWarnings(Sites(nodes)))
+	out := slices.Concat(s.newUserWarnings(), s.hiddenCauseWarnings(false), s.outageWarnings())
+	out = slices.Concat(out, s.quorumWarnings(), s.nodeWarnings(nodes), SiteWarnings(Sites(nodes)))
 	out = append(out, edgeWarnings(s.edges())...)
 	for _, of := range s.deps.Warnings {
 		out = append(out, of(s)...)
@@ -170,7 +171,7 @@ func (s State) LocalWarnings() (out []api.Warning) {
 	for _, n := range s.Local.Notices {
 		out = append(out, warningOf(api.WarnNotice, nodeObject(cmp.Or(n.Node, self.Name)), n))
 	}
-	return out
+	return append(out, s.hiddenCauseWarnings(true)...)
 }
 
 // maxAbout keeps IDs within the length that a silence may have.
@@ -338,9 +339,7 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 			if unreachable || n.Status == peer.StatusFailed {
 				code = api.WarnNodeFailed
 			}
-			out = append(out,
-				NewWarning(code, nodeObject(n.Name), "the central node "+n.Name+" is running, but does not respond at "+n.ClusterAddr,
-					"check its firewall and its address, or run usher central move on "+n.Name))
+			out = append(out, s.centralWarning(code, n, nodes))
 		case n.Status == peer.StatusFailed:
 			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name), "node "+n.Name+" has failed"+noStandbyText(n, nodes),
 				"start it; if it is permanently lost: usher node remove "+n.Name))
@@ -374,6 +373,32 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 		}
 	}
 	return out
+}
+
+// centralWarning describes a central node that is running, but unreachable. If only some nodes say so, the fault is more likely theirs.
+func (s State) centralWarning(code string, central api.Node, nodes []api.Node) api.Warning {
+	var cutOff []string
+	isReached := false
+	for _, n := range nodes {
+		p := s.Peers.Of(n.ID)
+		isReporting := p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect
+		switch {
+		case n.Central || !isReporting:
+		case slices.Contains(p.Load.Unreachable, central.ID):
+			cutOff = append(cutOff, n.Name)
+		default:
+			isReached = true
+		}
+	}
+
+	if len(cutOff) > 0 && isReached {
+		return NewWarning(code, nodeObject(central.Name),
+			strings.Join(cutOff, ", ")+" cannot reach the central node "+central.Name+" at "+central.ClusterAddr+", although other nodes can",
+			"run usher doctor on "+cutOff[0]+", and check whether its link drops large packets")
+	}
+	return NewWarning(code, nodeObject(central.Name),
+		"the central node "+central.Name+" is running, but does not respond at "+central.ClusterAddr,
+		"check its firewall and its address, or run usher central move on "+central.Name)
 }
 
 // restartTime is how long a stopped node may take to return. After the same time, a standby node replaces it.

@@ -112,14 +112,25 @@ func Lockouts(v fsm.View) []Lockout {
 
 // Refusal explains why the configuration refuses every user of some application. It returns "" if it does not.
 func Refusal(v fsm.View) string {
-	if has := served(v); len(has) == 1 && has[fsm.ClosedEngines] && len(slices.DeleteFunc(Engines(v), v.BeforeFirstApp)) > 0 {
-		return "all engines are closed by " + fsm.SettingClosed
+	if why := AllClosed(v); why != "" {
+		return why
 	}
+
 	var texts []string
 	for _, l := range Lockouts(v) {
 		texts = append(texts, l.Text)
 	}
 	return strings.Join(texts, "; ")
+}
+
+// AllClosed returns what Refusal says if all engines are closed, and otherwise "".
+func AllClosed(v fsm.View) string {
+	has := served(v)
+	hasOnlyClosed := len(has) == 1 && has[fsm.ClosedEngines]
+	if hasOnlyClosed && len(slices.DeleteFunc(Engines(v), v.BeforeFirstApp)) > 0 {
+		return "all engines are closed by " + fsm.SettingClosed
+	}
+	return ""
 }
 
 // NeverMatches explains why the prefixes or the document patterns of its application let no request match a grant. It returns "" if they

@@ -49,6 +49,8 @@ type Directory struct {
 	failing atomic.Bool  // the last lookup has failed
 	down    atomic.Bool  // Watch has confirmed the failure
 	service serviceAccount
+
+	opaque atomic.Pointer[wire.Entry] // an account whose state the directory has withheld; see Warning
 }
 
 // New returns a Directory. It does not connect yet.
@@ -148,8 +150,10 @@ func (d *Directory) withSession(ctx context.Context, trace func(string, ...any),
 // a single broken account causes a Fault. Call it at least once a minute: it also retries a refused service account.
 func (d *Directory) Watch(ctx context.Context) {
 	if d.failing.Load() {
-		d.down.Store(d.Try(ctx, "", "", func(string, ...any) {}) != nil)
+		_, err := d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) { return nil, s.checkBase() })
+		d.down.Store(err != nil)
 	}
+	d.recheckOpaque(ctx)
 }
 
 // Fault says why users cannot sign in, as a clause that anonymous users may read. It returns "" if no such fault is known.

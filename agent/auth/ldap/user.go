@@ -180,10 +180,10 @@ func (d *Directory) Service(ctx context.Context, name string) (a *ServiceAccount
 func (d *Directory) Try(ctx context.Context, name, password string, trace func(format string, args ...any)) error {
 	_, err := d.withSession(ctx, trace, func(s *session) (*account.User, error) {
 		if name == "" {
-			if _, err := s.search(s.base, wire.ScopeBaseObject, 1, "(objectClass=*)", nil); err != nil {
-				return nil, account.Fail(account.Unreachable, "cannot search the directory below %.256q: %s", s.base, explain(err))
+			if err := s.checkBase(); err != nil {
+				return nil, err
 			}
-			return nil, nil
+			return nil, s.checkSample()
 		}
 		e, err := s.find(name)
 		if err != nil {
@@ -201,12 +201,21 @@ func (d *Directory) Try(ctx context.Context, name, password string, trace func(f
 			trace("the password is correct")
 		}
 		u, err := s.admit(e)
-		if err == nil {
-			trace("the user's name in usher is %s, and sign-in is allowed by %s", u.Name, u.By)
+		if err != nil {
+			return nil, err
 		}
-		return u, err
+		trace("the user's name in usher is %s, and sign-in is allowed by %s", u.Name, u.By)
+		return u, s.checkControl(e)
 	})
 	return err
+}
+
+// checkBase returns an error unless the service account can search the directory.
+func (s *session) checkBase() error {
+	if _, err := s.search(s.base, wire.ScopeBaseObject, 1, "(objectClass=*)", nil); err != nil {
+		return account.Fail(account.Unreachable, "cannot search the directory below %.256q: %s", s.base, explain(err))
+	}
+	return nil
 }
 
 // find returns the one user who matches the entered name, or nil if there is none.
@@ -286,12 +295,16 @@ func (s *session) bySubject(subject string) (*wire.Entry, error) {
 	return nil, nil
 }
 
-func (s *session) one(base string, scope int, filter string) (*wire.Entry, error) {
-	found, err := s.search(base, scope, 2, filter, []string{
+func (s *session) userAttributes() []string {
+	return []string{
 		s.nameClaim(), "objectGUID", "entryUUID", "memberOf", "uid", "mail", "displayName", "cn",
 		"userPrincipalName", "objectSid", "primaryGroupID", "gidNumber",
 		"userAccountControl", "accountExpires", "nsAccountLock", "pwdAccountLockedTime", computedControl,
-	})
+	}
+}
+
+func (s *session) one(base string, scope int, filter string) (*wire.Entry, error) {
+	found, err := s.search(base, scope, 2, filter, s.userAttributes())
 	switch {
 	case wire.IsErrorWithCode(err, wire.LDAPResultNoSuchObject) && scope == wire.ScopeBaseObject:
 		return nil, nil
@@ -317,6 +330,19 @@ func (s *session) search(base string, scope, limit int, filter string, attribute
 
 // admit builds the User for an entry and checks that they are allowed to sign in.
 func (s *session) admit(e *wire.Entry) (*account.User, error) {
+	s.noteControl(e)
+	u, err := s.identify(e)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.checkNamesakes(e, u.Name); err != nil {
+		return nil, err
+	}
+	return u, nil
+}
+
+// identify is admit for an account by itself.
+func (s *session) identify(e *wire.Entry) (*account.User, error) {
 	names := e.GetEqualFoldAttributeValues(s.nameClaim())
 	if len(names) == 0 {
 		return nil, account.Fail(account.NotAllowed, "%.256q has no attribute %s for the user name, or the service account may not read it",

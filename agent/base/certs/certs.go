@@ -134,6 +134,21 @@ func (s *Store) Ended() time.Time {
 	return time.Time{}
 }
 
+// ExpiredHosts returns the first name of each certificate that has expired, sorted and without duplicates. s may be nil.
+func (s *Store) ExpiredHosts() (hosts []string) {
+	if s == nil {
+		return nil
+	}
+
+	for _, h := range *s.held.Load() {
+		if len(h.names) > 0 && s.now().After(h.cert.Leaf.NotAfter) {
+			hosts = append(hosts, h.names[0])
+		}
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
 // Ends returns the earliest expiry time of the certificates, or the zero time if s is nil.
 func (s *Store) Ends() time.Time { return s.firstEnd(func(*x509.Certificate) bool { return true }) }
 

@@ -78,6 +78,7 @@ type Local struct {
 
 	Refuses   string     `json:"refuses,omitempty"` // why the door refuses all new users
 	Outages   []Outage   `json:"-"`
+	Causes    []Cause    `json:"-"`
 	Differing []peer.ID  `json:"differing,omitempty"` // nodes whose replicated state differs from this node's
 	Stalling  []peer.ID  `json:"-"`                   // see consensus.Store.Stalling
 	Count     *api.Count `json:"count,omitempty"`
@@ -98,6 +99,13 @@ type Outage struct {
 	Unreported  bool // none of the engines' nodes has reported since this agent started
 	// OnlyCause means that no other application has engines, and that the door has no other reason to refuse new users.
 	OnlyCause bool
+}
+
+// Cause is a reason for which a door refuses new users, whether or not it is the one in Local.Refuses.
+type Cause struct {
+	Name    string // part of a warning's ID, so it never changes
+	Reason  string
+	IsLocal bool // other doors may not have it
 }
 
 // Ports is the result of a node's latest attempt to open the ports for the applications with door.https.

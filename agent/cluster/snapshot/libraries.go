@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/archive"
 	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -55,13 +56,17 @@ func (s *Saver) saveLibraries(ctx context.Context, v fsm.View, at time.Time) err
 	return errors.Join(errs...)
 }
 
-const gapsNotice = "backup gaps"
+const (
+	gapsNotice = "backup gaps"
+	gapsText   = "this node's newest backup lacks files that could not be read: "
+)
 
 // fillGaps tries again to copy the files that are missing from the library backups of the given time, and warns about those that are
 // still unavailable.
 func (s *Saver) fillGaps(ctx context.Context, at time.Time) (err error) {
 	v := s.View()
 	var gaps []string
+	var each []node.Notice
 	for _, l := range s.libraries(v) {
 		dir := s.backupsOf(l.Name).path(at)
 		if a, unsaved := archive.Open(dir); unsaved != nil || len(a.Missing) == 0 {
@@ -70,14 +75,24 @@ func (s *Saver) fillGaps(ctx context.Context, at time.Time) (err error) {
 		current := func(path string) (archive.File, bool) { return currentVersion(v.File(l.ID(), path)) }
 		missing, failed := archive.Fill(ctx, dir, current, s.opener(ctx, l))
 		if err = errors.Join(err, failed); len(missing) > 0 {
-			gaps = append(gaps, fmt.Sprintf("%d of library %s, such as %q", len(missing), l.Name, missing[0]))
+			gap := fmt.Sprintf("%d of library %s, such as %q", len(missing), l.Name, missing[0])
+			gaps = append(gaps, gap)
+			each = append(each, node.Notice{About: gapsNotice + " " + l.Name, Text: gapsText + gap, Critical: true})
 		}
 	}
+
+	// Receivers get the common notice once, so the gaps of one library would hide those of the next.
+	if len(each) < 2 {
+		each = nil
+	}
+	s.Notices.Replace(s.gapNotices, each, s.Now())
+	s.gapNotices = each
+
 	if len(gaps) == 0 {
 		s.Notices.Clear(gapsNotice)
 		return err
 	}
-	s.Notices.KeepCritical(gapsNotice, "this node's newest backup lacks files that could not be read: "+strings.Join(gaps, "; ")+
+	s.Notices.KeepCritical(gapsNotice, gapsText+strings.Join(gaps, "; ")+
 		"; its manifest.json lists them, and usher library status tells you what to do", s.Now())
 	return err
 }

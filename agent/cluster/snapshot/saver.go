@@ -52,6 +52,7 @@ type Saver struct {
 	failed  prometheus.Counter
 
 	nextFill   time.Time                 // when Run next checks the newest library backups for gaps
+	gapNotices []node.Notice             // see fillGaps
 	dueSince   atomic.Pointer[time.Time] // when the unfinished backup was first attempted; nil if there is none
 	upgrading  chan uint32
 	savedLevel atomic.Uint32

@@ -76,7 +76,7 @@ func run(ctx context.Context, balancer, profile string) error {
 	}
 	if balancer == "usher" {
 		_ = cadence.Sleep(ctx, leaveAfter)
-		if err := events[0].leave(leaver); err != nil {
+		if err := events[0].leave(ctx, b, leaver); err != nil {
 			return fmt.Errorf("a user opens /usher/leave: %w", err)
 		}
 	}
@@ -139,7 +139,7 @@ func (e *event) begin(ctx context.Context) {
 }
 
 // leave ends the user's session, and expects a page of the second server at once.
-func (e *event) leave(tab *devtools.Tab) error {
+func (e *event) leave(ctx context.Context, b *devtools.Browser, tab *devtools.Tab) error {
 	if err := errors.Join(tab.Go(e.url("/usher/leave")), tab.Until(within, "document.querySelector('button')")); err != nil {
 		return err
 	}
@@ -148,24 +148,35 @@ func (e *event) leave(tab *devtools.Tab) error {
 		return err
 	}
 
-	// The browser's protocol blocks while a page is loading, so a request from the page asks first.
-	const ask = `fetch('/', {signal: AbortSignal.timeout(5000)}).then(r => r.text(), () => 'nothing')`
-	page, err := tab.Eval(ask)
-	if err == nil && !strings.Contains(page, fmt.Sprint(e.port+1, " ")) {
-		return fmt.Errorf("the next request got %s, want a page of the healthy server", page)
+	// Navigating through the protocol would block for as long as the page hangs.
+	if _, err := tab.Eval("setTimeout(() => location = '/?again')"); err != nil {
+		return err
+	}
+	_ = cadence.Sleep(ctx, 5*time.Second)
+	titles, err := titlesOf(b)
+	if title := titles[e.url("/?again")]; err == nil && !strings.HasPrefix(title, fmt.Sprint(e.port+1, " ")) {
+		return fmt.Errorf("the next page has the title %q, want a page of the healthy server", title)
 	}
 	return err
 }
 
-// report prints how many users of each event have moved, and how many are stuck.
-func report(b *devtools.Browser, balancer string, events []*event) error {
+// titlesOf returns the titles of all pages by their URLs.
+func titlesOf(b *devtools.Browser) (map[string]string, error) {
 	var targets struct{ TargetInfos []struct{ URL, Title string } }
-	if err := b.Do("Target.getTargets", nil, &targets); err != nil {
-		return err
-	}
+	err := b.Do("Target.getTargets", nil, &targets)
+
 	titles := map[string]string{}
 	for _, t := range targets.TargetInfos {
 		titles[t.URL] = t.Title
+	}
+	return titles, err
+}
+
+// report prints how many users of each event have moved, and how many are stuck.
+func report(b *devtools.Browser, balancer string, events []*event) error {
+	titles, err := titlesOf(b)
+	if err != nil {
+		return err
 	}
 
 	for _, e := range events {

@@ -97,6 +97,27 @@ func TestScheduledBackupsAreIncrementalAndPruned(t *testing.T) {
 	})
 }
 
+func TestGapsInOneLibrarysBackupHideNoneInTheNext(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, func(n *Node) { n.Config.SnapshotDir = t.TempDir() })
+		n := c.Node(1)
+		set(t, n, "snapshot.interval", "2m")
+		for i, library := range []string{"first", "second"} {
+			c.withLibrary(library)
+			c.succeeds(n.putFile(t.Context(), library, "lost", library))
+			testkit.OK(t, os.Remove(filepath.Join(n.Config.Library.Dir, library, "lost")))
+			time.Sleep(5 * time.Minute)
+
+			w, err := n.API().Warnings(t.Context())
+			isOwn := func(w api.Warning) bool { return w.ID == "notice/n1/backup+gaps+"+library }
+			if want := i > 0; slices.ContainsFunc(w.Items, isOwn) != want {
+				t.Errorf("the warnings are %+v, %v; want a separate one for the library %s: %t", w.Items, err, library, want)
+			}
+		}
+	})
+}
+
 func TestLostFileDoesNotStopTheBackupOfOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -127,6 +127,9 @@ func TestPageLoadLeavesAHungEngineAndCutsNothing(t *testing.T) {
 		}
 
 		began := time.Now()
+		if got := c.users[0].Get("/poll", "User-Agent", "Mozilla/5.0"); got.status != http.StatusGatewayTimeout {
+			t.Errorf("a browser's poll got %v, want 504 at once, so that its connection is free for the page", got)
+		}
 		c.wantPages("after the limit", c.second)
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("the pages took %v, want at most a second", took)
@@ -151,6 +154,27 @@ func TestPageLoadLeavesAHungEngineAndCutsNothing(t *testing.T) {
 		isOther := func(a api.Access) bool { return a.Reason != "engine-hung" }
 		if len(records.Items) != len(c.users) || slices.ContainsFunc(records.Items, isOther) {
 			t.Errorf("the records are %+v, want one with the reason engine-hung for each user", records.Items)
+		}
+	})
+}
+
+func TestClosingASessionThatHasLeftAHungEngineEndsItsOldPageToo(t *testing.T) {
+	withHungEngines(t, func(c *hungCluster) {
+		ws, _ := c.users[0].dialEcho()
+		defer ws.CloseNow()
+		c.first.hangFor(time.Hour)
+		c.poll()
+		time.Sleep(hangLimit + 15*time.Second)
+		c.wantPages("after the limit", c.second)
+		c.first.hangFor(0)
+
+		client := c.Node(2).API()
+		sessions, err := client.Sessions(c.T.Context(), api.SessionFilter{User: c.users[0].header[1]})
+		testkit.OK(c.T, err)
+		testkit.OK(c.T, client.CloseSession(c.T.Context(), sessions.Items[0].ID))
+		time.Sleep(5 * time.Second)
+		if echoes(c.T, ws) {
+			c.T.Error("the old page's WebSocket is still open, want it closed")
 		}
 	})
 }

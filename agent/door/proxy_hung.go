@@ -1,6 +1,9 @@
 package door
 
 import (
+	"bytes"
+
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
@@ -35,7 +38,13 @@ func (r *request) loadsPage() bool {
 	return isPage && !isScript && !hasBody
 }
 
-// leaveIfHung returns the refusal that moves a session away from a hung engine, or nil if the request must stay.
+// isPoll reports whether a browser's page has sent the request in the background.
+func (r *request) isPoll() bool {
+	agent, _ := r.Get("user-agent")
+	return bytes.HasPrefix(agent, []byte("Mozilla/")) && !r.WebSocket && r.destination() == signin.ForData
+}
+
+// leaveIfHung returns the failure of a request that must not wait for a hung engine, or nil. For a page, that failure moves the session.
 func (d *Door) leaveIfHung(c session.Claim, r *request) *session.Failure {
 	e := d.owner.Engines()[c.Engine]
 	if e == nil {
@@ -44,10 +53,18 @@ func (d *Door) leaveIfHung(c session.Claim, r *request) *session.Failure {
 
 	// Each route to a shared engine sees only its own responses, so one must have waited in vain, and the others must not object.
 	isHung := e.IsHung() || c.SeenHung && e.IsQuiet(d.cfg.Now())
-	if !isHung || !r.loadsPage() || !d.mayLeave(e, c, r.set) {
+	if !isHung || !d.mayLeave(e, c, r.set) {
 		return nil
 	}
 
-	d.owner.LetGo(c.Session, e)
-	return session.Refuse(session.RefusedHung)
+	if r.loadsPage() {
+		d.owner.LetGo(c.Session, e)
+		return session.Refuse(session.RefusedHung)
+	}
+
+	// With HTTP/1.1, a browser has six connections. If polls kept them all waiting, it could not even ask for the page.
+	if r.isPoll() {
+		return &session.Failure{Final: page.EngineTimeout}
+	}
+	return nil
 }

@@ -98,9 +98,9 @@ func TestAppCommandsSayWhatAChangeLoses(t *testing.T) {
 		app   api.App
 		parts []string
 	}{
-		{"secret set PASSWORD --app sales --file ./pw", inUse, []string{"go on following refresh.live", endPages}},
+		{"secret set PASSWORD --app sales --file ./pw", inUse, []string{"they still get new data", endPages}},
 		{"secret set PASSWORD --app sales --file ./pw", idle, []string{"is set", "!open pages"}},
-		{"secret remove PASSWORD --app sales --yes", inUse, []string{"no longer follow refresh.live", endPages}},
+		{"secret remove PASSWORD --app sales --yes", inUse, []string{"they get no new data", endPages}},
 		{"app remove sales --keep-data", inUse, []string{"usher file get apps/sales/.app-output.tar", "add --yes"}},
 		{"app remove sales --yes", inUse, []string{"usher file get apps/sales/.app-output.tar", "is removed"}},
 		{"app remove sales --yes", idle, []string{"is removed", "!usher file get"}},

@@ -198,18 +198,18 @@ func (h *handlers) closeSession(c *rest.Call, _ api.Nothing) (api.Nothing, error
 	closed := b.CloseSession(id)
 	var mu sync.Mutex
 	var missing []api.Ref
-	if mayHaveCopies := v.SharedServers() > 0; !closed || mayHaveCopies {
-		others := slices.DeleteFunc(h.Overview.State(v).SessionNodes(), func(n peer.ID) bool { return n == c.Self() })
-		fanout.Each(c.BoundedContext(), rest.RefsOf(v, others), func(ctx context.Context, n api.Ref) {
-			ok, err := c.Peers().CloseSession(ctx, n.ID, id)
-			mu.Lock()
-			defer mu.Unlock()
-			closed = closed || ok
-			if err != nil {
-				missing = append(missing, n)
-			}
-		})
-	}
+
+	// Other nodes may have the session too: the routes of a shared engine, or the node of a hung engine that it has left.
+	others := slices.DeleteFunc(h.Overview.State(v).SessionNodes(), func(n peer.ID) bool { return n == c.Self() })
+	fanout.Each(c.BoundedContext(), rest.RefsOf(v, others), func(ctx context.Context, n api.Ref) {
+		ok, err := c.Peers().CloseSession(ctx, n.ID, id)
+		mu.Lock()
+		defer mu.Unlock()
+		closed = closed || ok
+		if err != nil {
+			missing = append(missing, n)
+		}
+	})
 	if !closed {
 		return api.Nothing{}, noSession(id, missing)
 	}

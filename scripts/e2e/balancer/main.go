@@ -32,6 +32,9 @@ const (
 // impatience makes a page poll, and its user reload it every twelve seconds. The old page's polls stay open during a reload.
 const impatience = `setTimeout(() => { fetch('/poll'); fetch('/poll?2') }, 3000); setInterval(() => location.reload(), 12000)`
 
+// eagerness makes a page poll without waiting for the responses, which uses up the browser's connections.
+const eagerness = `; setInterval(() => fetch('/poll?' + Date.now()), 2000)`
+
 // event is a fault of the first server of an application. The applications are independent, so all events happen at once.
 type event struct {
 	name, application string
@@ -118,8 +121,12 @@ func (e *event) addUsers(b *devtools.Browser) error {
 			return err
 		}
 
-		_, err = tab.Eval(impatience)
-		if err := errors.Join(err, tab.Before(impatience)); err != nil {
+		script := impatience
+		if i == 0 {
+			script += eagerness
+		}
+		_, err = tab.Eval(script)
+		if err := errors.Join(err, tab.Before(script)); err != nil {
 			return err
 		}
 		e.users = append(e.users, e.url("/?"+name))

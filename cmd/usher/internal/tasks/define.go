@@ -425,12 +425,12 @@ func secretSet(c *command.Call) error {
 		return err
 	}
 
-	noteOpenPages(c, "keep the old value until they are reloaded, and go on following refresh.live")
+	noteOpenPages(c, "keep the old value until they are reloaded", "; with refresh.live, they still get new data")
 	return c.Print(s, func(o *output.Printer) { o.Line("secret %s is set", s.Name) })
 }
 
-// noteOpenPages says what the change of an app's secret means for its open pages, if it has any.
-func noteOpenPages(c *command.Call, effect string) {
+// noteOpenPages says what the change of an app's secret means for its open pages, if it has any. ifScript continues effect.
+func noteOpenPages(c *command.Call, effect, ifScript string) {
 	if !c.CLI.IsSet("app") {
 		return
 	}
@@ -438,6 +438,10 @@ func noteOpenPages(c *command.Call, effect string) {
 	a, _ := command.InvokeWith(c, c.API.App, c.CLI.String("app")) // The app need not exist yet.
 	if !slices.ContainsFunc(a.Nodes, func(n api.AppNode) bool { return n.Users > 0 }) {
 		return
+	}
+
+	if a.Refresh != nil {
+		effect += ifScript
 	}
 	fmt.Fprintf(c.Stderr, "open pages of %s %s\nto end them, run usher session close for each session in usher session list --document %s\n",
 		a.Name, effect, output.ShellQuote(a.Document))
@@ -469,6 +473,6 @@ func secretRemove(c *command.Call) error {
 		return err
 	}
 
-	noteOpenPages(c, "keep the value until they are reloaded, and no longer follow refresh.live")
+	noteOpenPages(c, "keep the value until they are reloaded", "; even with refresh.live, they get no new data")
 	return c.Print(struct{}{}, func(o *output.Printer) { o.Line("secret %s is deleted", c.Arg(0)) })
 }

@@ -21,7 +21,7 @@ pages         all  open pages in Chromium survive lost connections, lost agents 
 balancer      all  what users lose when nodes and servers fail, behind two nodes and behind two HAProxys
 printed       all  the commands of the README, the tour and the guides, as printed, on three machines and a laptop
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
-ansible       all  the example playbook over SSH: a new cluster, a second run, and new and reinstalled machines
+ansible       all  the example playbook over SSH: a new cluster, runs after the guides, and new, reinstalled and diskless machines
 containers    all  the image forms a cluster; backup and recovery with Docker Compose on Podman
 lab           all  real agents under faults and rolling restarts
 proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors

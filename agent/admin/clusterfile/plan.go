@@ -78,13 +78,15 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 	for _, doubt := range review.Doubts { // These do not stop a file, which often comes before the machines that it describes.
 		p.warn("%s", doubt.Detail)
 	}
+
 	p.warnOfLockouts(after)
+	p.warnOfApplications(after)
 	p.warnOfGrants(after)
 	p.warnings = append(p.warnings, access.LossWarnings(p.before, after, p.call.Now())...)
 	p.warnOfUnusedSecrets()
-	return api.ClusterPlan{
-		Version: p.before.ConfigurationVersion(), Changes: p.changes(after), Widens: grant.Widened(p.before, after), Warnings: p.warnings,
-	}, nil
+
+	widens := append(grant.Widened(p.before, after), omittedHTTPS(p.before, after)...)
+	return api.ClusterPlan{Version: p.before.ConfigurationVersion(), Changes: p.changes(after), Widens: widens, Warnings: p.warnings}, nil
 }
 
 func (p *planner) planSection(s section) error {

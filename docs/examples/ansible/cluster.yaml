@@ -1,4 +1,5 @@
 # The cluster's configuration: see docs/reference/administration.md#the-cluster-file.
+# Each run of the playbook replaces the entries below, so make later changes to them here, and not with commands.
 # Anyone who reaches a door can open the apps until you add sign-in: see docs/serve/sign-in.md.
 libraries:
   apps: {}
@@ -6,7 +7,8 @@ applications:
   apps:
     hosts: [apps.example]
     engines: [apps]
-    settings: # those of the preset apps
+    settings:
+      # door.https: true # once you have turned HTTPS on; the others are those of the preset apps
       door.document_patterns: /{document}
       door.strip_prefix: true
       door.websocket_idle: 0s

@@ -77,10 +77,17 @@
 
     - name: Join the cluster
       when: not identity.stat.exists and inventory_hostname != member
-      vars: # A reinstalled machine replaces the node of its name, but never one that is running.
+      vars: # A reinstalled machine can replace the node of its name, but never one that is running.
         lost: "{{ (hostvars[member].listed.stdout | from_json)['items'] | selectattr('status', 'in', ['failed', 'left'])
           | map(attribute='name') }}"
       block:
+        - name: Check that a lost node may be replaced # A machine without its data disk looks like a reinstalled one.
+          ansible.builtin.assert:
+            that: inventory_hostname not in lost or inventory_hostname in usher_replace | default('') | split(',') | map('trim')
+            fail_msg: The cluster has a node {{ inventory_hostname }}, but this machine has no /var/lib/usher/node.crt.
+              If its disk is not mounted, mount it, and run the playbook again. If its data is lost, add
+              -e usher_replace={{ inventory_hostname }}, which signs all users out, and gives up the files that only this node had.
+            quiet: true
         - name: Create a join token
           ansible.builtin.command: usher join-token create --uses 1 --ttl 1h --output json
             {{ '--replace ' ~ inventory_hostname if inventory_hostname in lost else '' }}
@@ -91,6 +98,9 @@
         - name: Check that the token was created
           ansible.builtin.fail: {msg: "{{ token.stderr | default(token.msg, true) }}"}
           when: token.rc | default(1) != 0
+        - name: Show what the replacement loses
+          ansible.builtin.debug: {msg: "{{ token.stderr_lines }}"}
+          when: token.stderr != ''
         - name: Join with the token
           ansible.builtin.command:
             cmd: usher join {{ node_flags }} --join-token-file - {{ (token.stdout | from_json).contacts | join(' ') }}
@@ -112,9 +122,14 @@
       when: inventory_hostname == member
       changed_when: applied.rc == 0 and (applied.stdout | from_json).changes | length > 0
       check_mode: false
+    - name: Show the difference
+      ansible.builtin.debug: # With --dry-run, usher prints only JSON.
+        msg: "{{ (applied.stdout | from_json) if ansible_check_mode else applied.stderr_lines }}"
+      when: applied is changed
 
     # This comes last, because usher sets aside the apps of an earlier cluster only if the library for apps exists.
     - name: Turn on the engine for apps
       ansible.builtin.shell: systemctl is-active usher-apps; usher service start --apps
+      when: usher_apps | default(true) | bool
       register: started
       changed_when: started.stdout_lines[0] != 'active' or 'updated' in started.stderr

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the playbook in docs/examples/ansible over SSH, against Debian machines with systemd in a network of their own: on empty machines,
-# a second time, with a changed cluster file, with a new machine, and with a reinstalled first one. It needs root, ansible-core,
-# debootstrap, jq and a cgroup2 mount.
+# a second time, with a changed cluster file, with a new machine, with a reinstalled first one, after the guides for HTTPS and sign-in,
+# with an unmounted disk, and with a node without engines. It needs root, ansible-core, debootstrap, jq and a cgroup2 mount.
 #
 #   ./scripts/e2e/ansible/run.sh            with a package built from the last commit
 #   ./scripts/e2e/ansible/run.sh PACKAGE    with this one
@@ -31,12 +31,16 @@ play() {
 # refuses TEXT FLAG... succeeds if the playbook fails with that text in its message.
 refuses() { fails play "${@:2}" && grep "\"msg\": .*$1" "$work/run"; }
 
+# shows TASK TEXT succeeds if that task of the last run has printed the text.
+shows() { awk -v task="TASK [$1]" '/^TASK / { inside = index($0, task) == 1 } inside' "$work/run" | grep -- "$2"; }
+
 # changed prints the machines on which the last run has reported a change.
 changed() { awk '$2 == ":" && $4 ~ /^changed=[1-9]/ { print $1 }' "$work/run" | xargs; }
 
 ask() { guest "$1" usher "${@:3}" --output json | jq -r "$2"; }
 is_node() { test -e "$work/n$1/var/lib/usher/node.crt"; }
 has_status() { [ "$(ask "$1" ".items[] | select(.name == \"n$2\") | .status" node list)" = "$3" ]; }
+is_lost() { has_status "$1" "$2" failed || has_status "$1" "$2" left; }
 has_nodes() { [ "$(ask "$1" '"\(.cluster.id) \(.counts.nodes_alive) of \(.counts.nodes)"' status)" = "$cluster $2 of $2" ]; }
 has_engine() { [ "$(ask "$1" '.items[] | select(.self) | .engines[].health' node list)" = healthy ]; }
 serves() { curl -sSL -m 20 --resolve "$2:8080:10.0.0.$1" "http://$2:8080/hello/" | grep 'Hello from the app'; }
@@ -116,8 +120,10 @@ changed_file() {
   sed -i 's/apps\.example/apps.example, new.example/' "$work/project/cluster.yaml"
   expect "--check succeeds" play --check
   expect "and reports the change" test "$(changed)" = n1
+  expect "with its difference" shows 'Show the difference' new.example
   expect "without making it" fails says new.example 1 usher cluster export
   expect "the playbook applies it with --widen" play -e cluster_apply_flags=--widen
+  expect "and prints the difference" shows 'Show the difference' 'hosts: .* -> .*new.example'
   expect "the app has the new host" soon serves 3 new.example
 }
 
@@ -162,10 +168,60 @@ reinstalled_first_machine() {
   expect "n1 is no node" fails is_node 1
 
   for n in 2 3 4; do guest "$n" sh -c 'systemctl start ssh && systemctl stop usher'; done
-  expect "n1 rejoins, although all agents were stopped" play
+  expect "n1 rejoins, although all agents were stopped" play -e usher_replace=n1
   expect "there are no new secrets" test ! -e "$secrets"
   mv "$work/safe" "$secrets"
   one_cluster new.example
+  changes_nothing
+}
+
+# asks_for_password N succeeds if that door serves the app over HTTPS, behind the sign-in form.
+asks_for_password() {
+  curl -sSL -m 20 --cacert "$work/root.crt" --cookie '' -H 'Accept: text/html' --resolve "apps.example:443:10.0.0.$1" \
+    https://apps.example/hello/ | grep 'type="password"'
+}
+
+after_the_guides() {
+  expect "HTTPS is turned on" guest 1 usher application set apps --https --private-ca apps.example --host apps.example --yes
+  guest 1 usher cluster ca --doors >"$work/root.crt"
+  expect "a user is added" guest 1 usher user add ada --group staff --password-file - <<<'correct horse battery staple'
+  expect "sign-in is turned on" guest 1 usher provider use local
+  expect "the apps are granted" guest 1 usher grant add --application apps --to group:staff --yes
+  expect "the door asks for a password" soon asks_for_password 2
+
+  fingerprint >"$work/before"
+  expect "the playbook does not end HTTPS" fails play
+  expect "and says what to add" grep 'add door.https: true to its settings' "$work/run"
+  expect "it changes nothing" diff "$work/before" <(fingerprint)
+
+  sed -i 's/# door.https: true/door.https: true/; s/, new\.example//' "$work/project/cluster.yaml"
+  changes_nothing
+  expect "the door still asks for a password" asks_for_password 3
+}
+
+unmounted_disk() {
+  local id
+  id=$(ask 1 '.items[] | select(.name == "n3") | .id' node list)
+  expect "n3 loses its disk" guest 3 sh -ec 'systemctl stop usher-apps usher
+    mv /var/lib/usher /disk; install -d -o usher -g usher -m 0700 /var/lib/usher'
+  expect "the cluster misses n3" soon is_lost 1 3
+
+  ask 1 '.items[].id' join-token list >"$work/tokens"
+  expect "the playbook does not replace n3" refuses 'mount it.*usher_replace=n3'
+  expect "nor if another node is named" refuses 'mount it.*usher_replace=n3' -e usher_replace=n33
+  expect "it creates no token" diff "$work/tokens" <(ask 1 '.items[].id' join-token list)
+
+  guest 3 mount --bind /disk /var/lib/usher
+  expect "with the disk, the playbook starts n3" play
+  expect "which is back" soon has_status 1 3 alive
+  expect "as the same node" test "$(ask 1 '.items[] | select(.name == "n3") | .id' node list)" = "$id"
+}
+
+node_without_engines() {
+  expect "n4 gives up its engines" guest 4 sh -ec 'systemctl disable --now usher-apps
+    sed -i "/^engines:/,/^[a-z]/ { /^ /d; s/^engines:.*/engines: [none]/ }" /etc/usher/usher.yaml; systemctl restart usher'
+  sed -i 's/10\.0\.0\.4}/10.0.0.4, usher_apps: false}/' "$work/project/inventory.yaml"
+  expect "n4 is back" soon has_status 1 4 alive
   changes_nothing
 }
 
@@ -183,7 +239,8 @@ inside() {
   local case secrets=$work/home/usher-init.json
   trap 'power_off_all 2>/dev/null' EXIT
   touch "$work/run"
-  for case in empty_machines second_run changed_file new_machine reinstalled_first_machine no_secret_in_the_output; do
+  for case in empty_machines second_run changed_file new_machine reinstalled_first_machine after_the_guides unmounted_disk \
+    node_without_engines no_secret_in_the_output; do
     step "${case//_/ }"
     "$case"
   done

@@ -2,6 +2,7 @@ package door
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -434,6 +435,41 @@ func TestServiceWorkersAreRemovedFromPasswordHost(t *testing.T) {
 		b.host = "other.example.test"
 		if a := b.get(s.nodes[0], "/sw.js", "Service-Worker", "script"); strings.Contains(a.body, "unregister") {
 			t.Error("the service worker of another host was replaced")
+		}
+	})
+}
+
+// TestTabsShareOnePasswordForm covers a browser that restores eight tabs, whose first requests all leave before it has a cookie.
+func TestTabsShareOnePasswordForm(t *testing.T) {
+	passwordBubble(t, func(s *signInCluster, _ *fakeAccounts) {
+		b, door := s.browser(), s.nodes[0]
+		var forms []string
+		for i := range 8 {
+			clear(b.cookies)
+			forms = append(forms, s.formAt(b, door, fmt.Sprint("/doc/", i)))
+		}
+		forms = append(forms, s.formAt(b, door, "/doc/8")) // One more tab opens later.
+
+		for i := range forms {
+			a := b.get(door, forms[i], "Accept", "text/html")
+			if a.status == http.StatusSeeOther {
+				forms[i] = strings.TrimPrefix(a.header.Get("Location"), signInURL)
+				a = b.get(door, forms[i], "Accept", "text/html")
+			}
+			if a.status != http.StatusOK || strings.Contains(a.body, "expired") {
+				t.Errorf("tab %d gets %d, and a complaint: %t; want only the form", i, a.status, strings.Contains(a.body, "expired"))
+			}
+		}
+
+		a := b.send(door, forms[0], "ada", "ada's secret", "Sec-Fetch-Site", "same-origin")
+		if got := a.header.Get("Refresh"); got != "0; url="+signInURL+"/doc/0" {
+			t.Fatalf("the password leads to %d %q, want the first tab's page", a.status, got)
+		}
+
+		for i, form := range forms {
+			if got := b.get(door, form, "Accept", "text/html").header.Get("Location"); got != fmt.Sprint(signInURL, "/doc/", i) {
+				t.Errorf("a reload of tab %d leads to %q, want its page", i, got)
+			}
 		}
 	})
 }

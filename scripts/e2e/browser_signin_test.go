@@ -308,3 +308,59 @@ func doorSignsIn(t *testing.T, address, host string) bool {
 	_ = resp.Body.Close()
 	return resp.StatusCode == http.StatusSeeOther
 }
+
+// Eight tabs open at once, as when the browser restores them, both at the sign-in host and at another one.
+func TestRestoredTabsNeedOnePassword(t *testing.T) {
+	testtier.E2E(t, "needs Chromium")
+	hosts := []string{"bi.example", "notes.example"}
+	cert, key, trust := newSitesCertificate(t, hosts...)
+	b := startAgent(t, func(cfg *config.Config) {
+		cfg.Door.TLSCerts, cfg.Door.TLSKeys = []string{cert}, []string{key}
+		cfg.Engines = []string{"bi=" + newLiveEngine(t, "opened"), "notes=" + newLiveEngine(t, "opened")}
+	})
+	_, port, err := net.SplitHostPort(b.Addrs().Door)
+	testkit.OK(t, err)
+
+	_, err = b.api.PutApplication(t.Context(), "notes", api.ApplicationSpec{Hosts: hosts[1:], Engines: []string{"notes"}})
+	testkit.OK(t, err)
+	_, err = b.api.PutProvider(t.Context(), "local", api.ProviderChange{ProviderSpec: api.ProviderSpec{Kind: "local"}})
+	testkit.OK(t, err)
+	_, err = b.api.PutUser(t.Context(), "ada", api.UserChange{Password: "a password"})
+	testkit.OK(t, err)
+	b.set(t, [][2]string{{"sign_in.url", "https://" + hosts[0] + ":" + port}, {"sign_in.provider", "local"}, {"user.source", "sign-in"}})
+
+	for _, host := range hosts {
+		t.Run(host, func(t *testing.T) {
+			b.untilClosed(t, &site{host: host, page: "/"})
+			page := func(i int) string { return fmt.Sprintf("https://%s:%s/?tab=%d", host, port, i) }
+			tabs := restoreTabs(browser.Start(t, trust), 8, page)
+			for i, tab := range tabs {
+				tab.Until("location.protocol === 'https:' && document.readyState === 'complete'")
+				if got := tab.Eval("!!document.querySelector('[type=password]') && !/expired/.test(document.body.textContent)"); got != "true" {
+					t.Fatalf("tab %d shows %s, want the form without a complaint", i, tab.Eval("document.body.textContent"))
+				}
+			}
+
+			tabs[0].Eval(`{ const f = document.forms[0]; f.username.value = 'ada'; f.password.value = 'a password'; setTimeout(() => f.submit()) }`)
+			tabs[0].Until("document.title === 'opened'")
+			for _, tab := range tabs[1:] {
+				tab.Eval("setTimeout(() => location.reload()), 0")
+			}
+			for i, tab := range tabs {
+				tab.Until("document.title === 'opened' && location.href === " + strconv.Quote(page(i)))
+			}
+		})
+	}
+}
+
+// restoreTabs opens n tabs, and sends them all to their pages at the same moment.
+func restoreTabs(c *browser.Browser, n int, page func(int) string) (tabs []*browser.Tab) {
+	for range n {
+		tabs = append(tabs, c.Open("about:blank"))
+	}
+	moment := tabs[0].Eval("Date.now() + 1000")
+	for i, tab := range tabs {
+		tab.Eval(fmt.Sprintf("setTimeout(() => location.assign(%q), %s - Date.now()), 0", page(i), moment))
+	}
+	return tabs
+}

@@ -24,7 +24,8 @@ import (
 //	cookie   a secret from which the state, nonce and PKCE verifier are derived; it ties the response to this browser
 //	state    an ID derived from the secret, the page to return to, and the number of the attempt
 //
-// Each login has its own cookie, so up to five tabs can sign in at the same time.
+// Each login at a provider has its own cookie, so up to five tabs can sign in at the same time. With the password form, all tabs share
+// one login, so that one password serves them all.
 const (
 	loginLife       = 10 * time.Minute
 	providerTimeout = 15 * time.Second // total timeout for calls to the provider
@@ -121,7 +122,12 @@ func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
 	if tries > maxTries || spent >= maxTries { // the browser does not store cookies, so stop the redirect loop
 		return problemNoCookies
 	}
-	to, l, err := x.providerAddress(back, tries, known)
+
+	var l *pendingLogin
+	if shared, pending := x.sharedLogin(); pending != nil {
+		slot, l = shared, pending
+	}
+	to, l, err := x.providerAddress(l, back, tries, known)
 	var e *account.Error
 	if errors.As(err, &e) {
 		return x.loginProblem(err)
@@ -137,18 +143,21 @@ func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
 	return nil
 }
 
-// providerAddress creates a login and returns the URL of the provider's page or of the password form.
-func (x *flow) providerAddress(back string, tries byte, known bool) (string, *pendingLogin, error) {
-	l, err := x.newLogin()
-	if err != nil {
-		return "", nil, err
+// providerAddress returns the URL of the provider's page or of the password form, and its login. It creates that if l is nil.
+func (x *flow) providerAddress(l *pendingLogin, back string, tries byte, known bool) (_ string, _ *pendingLogin, err error) {
+	if l == nil {
+		if l, err = x.newLogin(); err != nil {
+			return "", nil, err
+		}
 	}
+
 	st := loginState{mark: [16]byte(l.derive("state")), tries: tries, back: back}
 	x.shortenState(&st, l)
 	state, err := x.svc.cfg.Sealer.Seal(pass.State, st.encode())
 	if err != nil {
 		return "", nil, err
 	}
+
 	if x.Settings.Accounts != nil {
 		to := x.Settings.URL + x.OwnPath + formPath + "?state=" + state
 		if x.Query == byPassword {
@@ -156,6 +165,7 @@ func (x *flow) providerAddress(back string, tries byte, known bool) (string, *pe
 		}
 		return to, l, nil
 	}
+
 	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
 	defer cancel()
 	ask := x.Settings.Provider.Address
@@ -274,6 +284,20 @@ func (x *flow) beginAgain(st *loginState) {
 func (x *flow) loginOf(st *loginState) (int, *pendingLogin) {
 	for slot, l := range x.logins() {
 		if l != nil && l.spent == 0 && hmac.Equal(l.derive("state")[:len(st.mark)], st.mark[:]) {
+			return slot, l
+		}
+	}
+	return 0, nil
+}
+
+// sharedLogin returns the pending login that the tabs with a password form share, and the number of its cookie. The login is nil if there
+// is none, or if users sign in at a provider.
+func (x *flow) sharedLogin() (int, *pendingLogin) {
+	if x.Settings.Accounts == nil {
+		return 0, nil
+	}
+	for slot, l := range x.logins() {
+		if l != nil && l.spent == 0 {
 			return slot, l
 		}
 	}

@@ -57,8 +57,13 @@ func (x *flow) passwordForm() {
 	if !ok {
 		return
 	}
+
 	slot, l := x.loginOf(st)
 	if l == nil { // the login belongs to another browser, was already used, or has expired
+		// Tabs that open together overwrite each other's cookie. This one joins the login that is left, and has lost no attempt.
+		if _, shared := x.sharedLogin(); shared != nil && x.HTTP.Method != http.MethodPost {
+			st.tries--
+		}
 		x.beginAgain(st)
 		return
 	}

@@ -201,6 +201,24 @@ func TestScriptUpdatesPagesWithoutLosingUserInput(t *testing.T) {
 			c.setCluster(testCluster())
 			p.Until("document.querySelector('.live').textContent === 'Live from bi1' && !document.querySelector('main.old')")
 		}},
+		{"a link that drops all packets is noticed within a minute", func(t *testing.T) {
+			c.answer(testCluster(), func(w http.ResponseWriter, r *http.Request) {
+				if r.Header.Get(partsHeader) != "" {
+					<-r.Context().Done()
+					return
+				}
+				New(Config{Now: func() time.Time { return now }, API: testCluster()}).ServeHTTP(w, r)
+			})
+			p.Visit(url + "nodes")
+
+			// Check the limit first, because without one the wait below would only end with the browser's deadline.
+			if got := p.Eval(fmt.Sprintf("poll.timeout > %d && poll.timeout < 60000", liveWait.Milliseconds())); got != "true" {
+				t.Fatalf("a poll's timeout is %s ms, want more than %s and less than a minute", p.Eval("poll.timeout"), liveWait)
+			}
+			p.Until("document.querySelector('.live').textContent === 'Connection lost'")
+			c.setCluster(testCluster())
+			p.Until("document.querySelector('.live').textContent === 'Live from bi1'")
+		}},
 		{"a proxy's own page causes no busy loop", func(t *testing.T) {
 			before := c.pollCount()
 			c.answer(testCluster(), func(w http.ResponseWriter, _ *http.Request) {

@@ -10,6 +10,7 @@ function load(address, headers, done) {
   const x = new XMLHttpRequest();
   x.open('GET', address);
   x.responseType = 'document';
+  x.timeout = 40000; // a poll ends after 25 s, so a longer silence means that the node or the link is lost
   for (const name in headers) x.setRequestHeader(name, headers[name]);
   x.onloadend = () => done(x);
   x.send();

@@ -1,11 +1,12 @@
 // Package admin assembles the admin API: one HTTP API for the command line, the console, scripts, and the agents' calls to each
 // other. Package agent/api has its request and response types and a client.
 //
-// Three packages are shared by the others:
+// Four packages are shared by the others:
 //
 //	rest       the HTTP server: routing, authentication, reads, writes and errors
 //	fanout     collects a list from many nodes
 //	overview   the status and warnings of the cluster
+//	safeguard  decides when the command, the console and a cluster file ask or warn
 //
 // The remaining routes are grouped by subject in the packages access, cluster, files, licenses, removal, sessions, signin and
 // tasks. Each has a Deps type and a Routes function or method, which New combines into one route table. To add a route, add a row to its

@@ -2,11 +2,13 @@ package clustertest
 
 import (
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
@@ -102,5 +104,25 @@ func TestConsoleRolesFollowTheProvidersGroups(t *testing.T) {
 		change(follower, http.StatusOK, "with another group")
 		testkit.OK(t, client.SignOutUser(t.Context(), "ada"))
 		change(follower, http.StatusUnauthorized, "signed out")
+	})
+}
+
+func TestSingleSignOnReturnsToTheRequestedPageOfTheConsole(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTeamCluster(t, "ada")
+		c.succeeds(c.Node(1).API().PutUser(t.Context(), "ada", api.UserChange{Role: "viewer"}))
+		c.Settle()
+
+		tooLong := "/console/nodes?search=" + strings.Repeat("a", 2000)
+		for to, want := range map[string]string{
+			"/console/nodes?search=n1": "/console/nodes?search=n1", "https://other.example/": "/console/", "/v1/status": "/console/",
+			tooLong: "/console/",
+		} {
+			last, status := c.users["ada"].follow(atConsole+"/console/sign-in?"+url.Values{"to": {to}}.Encode(), nil)
+			if last != atConsole+want || status != "200" {
+				t.Errorf("a sign-in for %.40s ends at %.80s with %s, want %s with 200", to, last, status, want)
+			}
+		}
 	})
 }

@@ -96,6 +96,10 @@ func putGrant(c *rest.Call, in api.GrantSpec) (api.Grant, error) {
 	if err != nil {
 		return api.Grant{}, err
 	}
+	if err := CheckNewGrant(before, name, in); err != nil {
+		return api.Grant{}, err
+	}
+
 	row := fsm.Grant{Name: name, Application: in.Application, Document: in.Document, Path: in.Path, To: in.To, Reach: in.Reach}
 	if row.Reach == "" && row.Path != "" {
 		row.Reach = defaultReach(before, name)
@@ -114,6 +118,16 @@ func putGrant(c *rest.Call, in api.GrantSpec) (api.Grant, error) {
 	out, err := grantIn(c.View, name)
 	out.Changes = changes
 	return out, err
+}
+
+// CheckNewGrant returns a problem if a grant that v lacks has a list as its pattern. A stored grant only draws a warning, so that its
+// users can still be changed.
+func CheckNewGrant(v fsm.View, name string, in api.GrantSpec) error {
+	why, next := grant.ListAdvice(grant.Place{Document: in.Document, Path: in.Path})
+	if why == "" || v.Grant(name) != nil {
+		return nil
+	}
+	return rest.Invalid(why, next)
 }
 
 // defaultReach returns the reach of a grant for paths whose request names none. Older programs do not know the field, so it must keep

@@ -58,7 +58,8 @@ func userLosses(before, after fsm.View, name string, now time.Time) (out []strin
 	losesRole := oldRole != "" && !role.Includes(oldRole)
 	isMember := grant.MemberOf(groups)
 	left := slices.DeleteFunc(slices.Clone(oldGroups), func(group string) bool { return isMember(grant.Group(group)) })
-	if !losesRole && len(left) == 0 {
+	isRemoved := before.User(name) != nil && after.User(name) == nil
+	if !losesRole && !isRemoved && len(left) == 0 {
 		return nil
 	}
 	if len(left) > 0 {
@@ -67,7 +68,7 @@ func userLosses(before, after fsm.View, name string, now time.Time) (out []strin
 
 	own, ofPrograms := tokensOf(before, name, now)
 	for _, t := range own {
-		if losesRole && !role.Includes(fsm.Role(t.Role)) {
+		if isRemoved || losesRole && !role.Includes(fsm.Role(t.Role)) {
 			out = append(out, fmt.Sprintf("the API token %s (created by %s) keeps the role %s; if %s holds it, run usher token revoke %s",
 				t.Name, t.By, t.Role, name, t.ID))
 		}
@@ -75,9 +76,14 @@ func userLosses(before, after fsm.View, name string, now time.Time) (out []strin
 
 	hasLeft := grant.MemberOf(left)
 	for _, t := range ofPrograms {
+		if isRemoved && t.User == name { // The removal revokes the tokens in the user's own name.
+			continue
+		}
+
 		// Only an administrator can create such a token, and it may act as any user.
 		keepsGroup := slices.ContainsFunc(t.Groups, func(group string) bool { return hasLeft(grant.Group(group)) })
-		if keepsGroup || losesRole && oldRole == fsm.RoleAdmin {
+		wasAdmin := losesRole && oldRole == fsm.RoleAdmin
+		if isRemoved || keepsGroup || wasAdmin {
 			out = append(out, fmt.Sprintf("a token for programs of %s (created by %s) keeps its access and its groups (%s); "+
 				"if %s holds it, run usher user-token revoke %s",
 				t.User, t.By, cmp.Or(strings.Join(t.Groups, ", "), "none"), name, t.ID))

@@ -68,14 +68,19 @@ func GrantWarnings(before, after fsm.View, application string) (out []string) {
 		return nil
 	}
 
+	defaultUnused := grant.DefaultUnused(after)
 	for _, g := range next.grants {
 		was := before.Grant(g.Name)
 		isWritten := was == nil || was.Modified != g.Modified
-		if why := next.mismatch(g); why != "" && (isWritten || old == nil || old.mismatch(g) == "") {
-			out = append(out, why)
-		}
 		if !isWritten {
+			if why := next.mismatch(g); why != "" && (old == nil || old.mismatch(g) == "") {
+				out = append(out, why)
+			}
 			continue
+		}
+
+		if why := withoutEffect(after, next, g, defaultUnused); why != "" && !slices.Contains(out, why) {
+			out = append(out, why)
 		}
 		for _, why := range next.advice(g) {
 			out = append(out, "grant "+g.Name+": "+strings.TrimPrefix(why, "grant "+g.Name+" "))
@@ -102,8 +107,10 @@ func UselessGrants(v fsm.View, application string) (reasons []string) {
 
 // unmatchedPattern points out the syntax of other tools, an app that does not exist, and a folder whose pages the grant misses.
 func (s *site) unmatchedPattern(g *fsm.Grant) []string {
+	written := g.Document + g.Path
+	isList := grant.Place{Document: g.Document, Path: g.Path}.IsList()
 	for _, syntax := range []string{",/", "/.*", "|", "{"} {
-		if written := g.Document + g.Path; strings.Contains(written, syntax) {
+		if isList || strings.Contains(written, syntax) {
 			return []string{fmt.Sprintf("%s looks like a list or a regular expression, but only * and ? are wildcards, so it may "+
 				"protect nothing; add one grant for each folder or document", written)}
 		}

@@ -1,6 +1,7 @@
 package clusterfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -273,10 +274,13 @@ type userEntry struct {
 func userOf(_ fsm.View, u *fsm.User) any { return userEntry{u.Groups, reference(userSecrets + u.Name)} }
 
 func putUser(p *planner, name string, in userEntry) error {
-	hash, err := p.passwordHash(in.Password, p.before.User(name))
+	old := p.before.User(name)
+	hash, err := p.passwordHash(in.Password, old)
 	if err != nil {
 		return err
 	}
+
+	p.warnOfLists(in.Groups, cmp.Or(old, &fsm.User{}).Groups)
 	return p.do(&fsm.PutUser{User: fsm.User{Name: name, Groups: in.Groups, Hash: hash}})
 }
 
@@ -285,6 +289,11 @@ func grantOf(_ fsm.View, g *fsm.Grant) any {
 }
 
 func putGrant(p *planner, name string, in api.GrantSpec) error {
+	if err := access.CheckNewGrant(p.before, name, in); err != nil {
+		return err
+	}
+
+	p.warnOfLists(in.To, cmp.Or(p.before.Grant(name), &fsm.Grant{}).To)
 	return p.do(&fsm.PutGrant{Grant: fsm.Grant{
 		Name: name, Application: in.Application, Document: in.Document, Path: in.Path, To: in.To, Reach: in.Reach,
 	}})
@@ -372,6 +381,8 @@ func putTask(p *planner, name string, in taskEntry) error {
 	if err := p.ValidateTask(row); err != nil && (!sameCall || !errors.Is(err, taskspec.ErrValueOutsideBody)) {
 		return err
 	}
+
+	p.warnOfProgram(name, in.TaskSpec)
 	var cmd fsm.Command = &fsm.PutTask{Task: row}
 	if writes := taskspec.Writes(in.Writes); len(writes) > 0 {
 		if err := taskspec.CheckLevel(writes, p.before.FeatureLevel()); err != nil {

@@ -81,6 +81,9 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 
 	p.warnOfLockouts(after)
 	p.warnOfApplications(after)
+	p.warnOfSignInHost(after)
+	p.warnOfUsers(after)
+	p.warnOfRules(after)
 	p.warnOfGrants(after)
 	p.warnings = append(p.warnings, access.LossWarnings(p.before, after, p.call.Now())...)
 	p.warnOfUnusedSecrets()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/auth/kerberos"
 	"github.com/ushercluster/usher/agent/auth/password"
 	"github.com/ushercluster/usher/fsm"
@@ -145,6 +146,10 @@ func (p *planner) passwordHash(ref string, old *fsm.User) (string, error) {
 	}
 	if strings.HasPrefix(value, hashPrefix) {
 		return value, password.CheckHash(value)
+	}
+
+	if safeguard.IsShortPassword(value) {
+		p.warn("the password of user %s is easy to guess; use at least %d characters", p.current.name, password.MinLength)
 	}
 	return p.passwords.Hash(p.call.Ctx, value)
 }

@@ -209,7 +209,11 @@ func putApplication(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	options := []api.Option{only}
+	if err := v.confirmApplication(form, was.ApplicationSpec, spec); err != nil {
+		return nil, err
+	}
+
+	options := sparingPages(form, only)
 	if codes := accepted(form); len(codes) > 0 {
 		options = append(options, api.Accept(codes...))
 	}
@@ -300,10 +304,10 @@ func deleteApplicationDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("application")
 	return &dialog{
 		Title: v.T("Delete the application %s?", name),
-		Text: []string{
+		Text: append([]string{
 			v.T("Its hosts and engines move to the default application. Its users get new sessions."),
 			v.T("Its grants are removed. Engines that would be open to more users stay closed until you open them."),
-		},
+		}, v.exposedEntries(name)...),
 		Command: command("usher", "application", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("applications"),
 	}, nil
 }

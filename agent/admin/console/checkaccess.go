@@ -29,6 +29,12 @@ func checkAccess(v *request) (*pageModel, error) {
 	application, document := known.Split(strings.TrimSpace(v.Query("document")), p.Application.Value)
 	path := strings.TrimSpace(v.Query("path"))
 	p.Application.Value = application
+
+	// A submitted form without a document or a path asks about the application's start page.
+	if document+path == "" && v.r.URL.Query().Has("user") {
+		path = "/"
+	}
+
 	switch {
 	case document+path == "":
 		return s, nil

@@ -35,7 +35,7 @@ func applyCluster(v *request, form url.Values) (*pageModel, error) {
 	if kept, err := base64.RawURLEncoding.DecodeString(form.Get("kept")); err == nil && len(kept) > 0 {
 		in.File = kept
 	}
-	plan, err := v.api.ApplyCluster(v.ctx(), in)
+	plan, err := v.api.ApplyCluster(v.ctx(), in, api.WithEndings())
 	switch {
 	case err != nil:
 		return nil, err
@@ -64,6 +64,9 @@ func (v *request) planDialog(plan api.ClusterPlan, file []byte, form url.Values)
 	}
 	for _, text := range plan.Warnings {
 		q.Text = append(q.Text, sentence(text))
+	}
+	if plan.Ends.Pages > 0 {
+		q.Text = append(q.Text, sentence(plan.Ends.String()))
 	}
 	for _, w := range plan.Widens {
 		q.Text = append(q.Text, sentence(w.Text))

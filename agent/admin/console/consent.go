@@ -26,6 +26,8 @@ const (
 	abandonField = "abandon_files"
 	// codeNeedsTags is the console's own problem for a change of tags that draws warnings.
 	codeNeedsTags api.Code = "needs_tags"
+	// codeLocksOut is the console's own problem for a change after which users may be unable to reach an application.
+	codeLocksOut api.Code = "locks_out"
 )
 
 func (v *request) abandonBox(form url.Values) field {
@@ -40,6 +42,15 @@ func filesConsent(form url.Values) api.Option {
 	return api.OnlyCopies(api.FilesAbandon)
 }
 
+// sparingPages adds the option with which the API refuses a change that ends open pages, unless the user has agreed to that. Forms whose
+// text already says what users lose do not need it.
+func sparingPages(form url.Values, options ...api.Option) []api.Option {
+	if form.Get(string(api.CodeEndsPages)) != "" {
+		return options
+	}
+	return append(options, api.WithEndings())
+}
+
 // askConsent adds the box for the problem with which a change was refused. It keeps the boxes that the user has checked before,
 // because the API reports one problem at a time.
 func (v *request) askConsent(q *dialog, form url.Values) {
@@ -51,6 +62,8 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 		{api.CodeExceedsLicense, string(api.CodeExceedsLicense), v.T("Save although some nodes will go on standby")},
 		{api.CodeWidensAccess, widenField, v.T("Make this change although it widens access")},
 		{codeNeedsTags, string(codeNeedsTags), v.T("Change the tags anyway")},
+		{codeLocksOut, string(codeLocksOut), v.T("Make this change although it can lock users out")},
+		{api.CodeEndsPages, string(api.CodeEndsPages), v.T("Make this change although it ends open pages")},
 	} {
 		if q.Problem.Code == c.code {
 			q.Danger, q.Problem.Next = true, ""

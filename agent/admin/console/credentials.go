@@ -32,7 +32,7 @@ func access(v *request) (*pageModel, error) {
 	}
 	people := table{
 		Title: v.T("API tokens"), Note: v.T("for administrators and API clients"), Of: v.T("Token"),
-		Head:    []string{v.T("Role"), v.T("Expires"), v.T("Last used")},
+		Head:    []string{v.T("Role"), v.T("Expires"), v.T("Last used"), v.T("Created by")},
 		None:    v.T("No API tokens. Clients such as Prometheus need one."),
 		Buttons: v.buttons(button{Name: v.T("New token"), Href: at("new-token"), Needs: "admin"}),
 	}
@@ -52,7 +52,9 @@ func access(v *request) (*pageModel, error) {
 		}
 		people.Rows = append(people.Rows, row{
 			Name: t.Name, More: t.ID,
-			Cells: []cell{{Text: t.Role, More: strings.Join(append(append(t.Documents, t.Tags...), t.Tasks...), ", ")}, ends, used},
+			Cells: []cell{
+				{Text: t.Role, More: strings.Join(append(append(t.Documents, t.Tags...), t.Tasks...), ", ")}, ends, used, {Text: v.Who(t.By)},
+			},
 			Buttons: v.buttons(
 				button{Name: v.T("Rotate"), Href: at("tokens", t.ID, "rotate"), Needs: "admin", Class: "quiet"},
 				button{Name: v.T("Revoke"), Href: at("tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"},
@@ -247,11 +249,20 @@ func newJoinToken(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err := v.api.CreateJoinToken(v.ctx(), api.JoinTokenSpec{Uses: uses, Replace: strings.TrimSpace(form.Get("replace"))})
+	spec := api.JoinTokenSpec{Uses: uses, Replace: strings.TrimSpace(form.Get("replace"))}
+	t, err := v.api.CreateJoinToken(v.ctx(), spec)
 	join := fmt.Sprintf(hint.Local().SetEnvF, "USHER_JOIN_TOKEN", t.Token) +
 		command(append([]string{"usher", "join", "--start"}, t.Contacts...)...)
-	return v.secret(v.T("Join command"), v.T("Install usher on the new machine and run this command as root or administrator. "+
-		"It is valid until %s and will not be shown again.", v.When(t.Expires)), at("nodes"), join), err
+	text := v.T("Install usher on the new machine and run this command as root or administrator. "+
+		"It is valid until %s and will not be shown again.", v.When(t.Expires))
+
+	if spec.Replace != "" {
+		losses, _ := v.api.PreviewRemoval(v.ctx(), spec.Replace, api.RemovalSpec{}) // The token's creation has reported any error.
+		for _, f := range losses.Files {
+			text += " " + sentence(f.Text) + " " + v.T("Its replacement does not get these files.") + " " + sentence(f.Next)
+		}
+	}
+	return v.secret(v.T("Join command"), text, at("nodes"), join), err
 }
 
 func revokeJoinDialog(v *request) (*dialog, error) {

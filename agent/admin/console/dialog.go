@@ -204,6 +204,10 @@ func (v *request) showDialogError(w http.ResponseWriter, ch change, form url.Val
 	default:
 		s.Code, q.Problem = p.Status, p
 		v.askConsent(q, form)
+		if etag, ok := q.etag(); ok && etag != form.Get("etag") && p.Code == api.CodePrecondition {
+			// The API's advice is to read the object again, which refill has just done.
+			q.Problem = &api.Problem{Detail: v.T("Another user has changed this in the meantime. Review the form and submit it again.")}
+		}
 		if p.MaybeDone {
 			q.Key = form.Get("key")
 		}

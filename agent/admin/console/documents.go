@@ -120,7 +120,7 @@ func portal(v *request) (*pageModel, error) {
 		Buttons: v.buttons(button{Name: v.T("Add document details"), Href: at("describe-document"), Needs: "operator", Class: "main"}),
 	}
 	if enabled.Value != "true" {
-		s.Lead = v.T("The portal is disabled. Enable it to show users the documents that they can open.")
+		s.Lead = v.T("The portal is disabled, except in applications whose own settings enable it, as the preset apps does.")
 		s.Buttons = append(v.buttons(button{Name: v.T("Enable portal"), Href: at("settings", "portal.enabled", "set"), Needs: "admin"}),
 			s.Buttons...)
 	}

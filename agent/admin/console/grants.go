@@ -95,11 +95,11 @@ func grantDialog(v *request) (*dialog, error) {
 		Command: command("usher", "grant", "add", "--document", "PATTERN", "--to", "WHO"),
 		Fields: []field{
 			{
-				Name: "document", Label: v.T("Apps or documents"), Value: v.Query("document"), Hint: "Finance*", Code: true, Offer: offerDocuments,
+				Name: "document", Label: v.T("App or document"), Value: v.Query("document"), Hint: "Finance*", Code: true, Offer: offerDocuments,
 				Help: v.T("The name of an app or a document. You can use the wildcards * and ?.") + " " + v.T("Enter * for the whole application."),
 			},
 			{
-				Name: "path", Label: v.T("Paths (instead of documents)"), Value: v.Query("path"), Hint: "/reports/*", Code: true,
+				Name: "path", Label: v.T("Path (instead of a document)"), Value: v.Query("path"), Hint: "/reports/*", Code: true,
 				Help: v.T("For URLs that do not identify a document, such as resources that pages load."),
 			},
 			{
@@ -183,7 +183,7 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 	if err := v.refuseLists("to", spec.To, nil); err != nil {
 		return nil, err
 	}
-	if err := v.refuseQuery(spec); err != nil {
+	if err := v.refusePattern(spec); err != nil {
 		return nil, err
 	}
 	known, err := v.knownApplications()
@@ -212,16 +212,22 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 	return v.saveGrant(name, spec, api.IfAbsent())
 }
 
-// refuseQuery returns an error for the pattern of a new grant if it has a query or a fragment.
-func (v *request) refuseQuery(spec api.GrantSpec) error {
-	beyond := grant.Place{Document: spec.Document, Path: spec.Path}.BeyondPath()
-	if beyond == "" {
-		return nil
-	}
-
+// refusePattern returns an error for the pattern of a new grant if it is a list, or has a query or a fragment.
+func (v *request) refusePattern(spec api.GrantSpec) error {
 	name := "path"
 	if spec.Path == "" {
 		name = "document"
+	}
+
+	place := grant.Place{Document: spec.Document, Path: spec.Path}
+	if place.IsList() {
+		return &fieldError{name, v.T("This looks like a list, but a grant has one pattern. Add one grant for each folder or document. " +
+			"If a name really has that comma or space, write the wildcard ? instead.")}
+	}
+
+	beyond := place.BeyondPath()
+	if beyond == "" {
+		return nil
 	}
 	return &fieldError{name, v.T("The grant would match no request, because grants are not matched against %s. Remove that part. "+
 		"If a query parameter names the page, add it to door.document_patterns, and grant the document. "+

@@ -225,11 +225,16 @@ func clean(v *request, form url.Values) (*pageModel, error) {
 
 func removeLibraryDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("library")
+	l, err := v.api.Library(v.ctx(), name, api.FewCarriers(1))
+	fate := v.T("The files remain on the nodes but are no longer replicated. Previous versions are lost.")
+	if l.Mode == fsm.ModeLogs {
+		fate = v.T("The archived logs are deleted on all nodes.")
+	}
+
 	return &dialog{
-		Title:   v.T("Remove the library %s?", name),
-		Text:    []string{v.T("The files remain on the nodes but are no longer replicated. Previous versions are lost.")},
+		Title: v.T("Remove the library %s?", name), Text: []string{fate},
 		Command: command("usher", "library", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("libraries"),
-	}, nil
+	}, err
 }
 
 func removeLibrary(v *request, _ url.Values) (*pageModel, error) {

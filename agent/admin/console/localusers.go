@@ -6,8 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/auth/password"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -78,8 +79,23 @@ func putUser(v *request, form url.Values) (*pageModel, error) {
 	if role := form.Get("role"); role != cmp.Or(stored.Role, string(fsm.NoRole)) {
 		change.Role = role
 	}
-	u, err := v.api.PutUser(v.ctx(), name, change, only)
+	options := []api.Option{only}
+	if change.Password == "" { // The form says what a new password does, and would lose the password with a question.
+		options = sparingPages(form, only)
+	}
+	u, err := v.api.PutUser(v.ctx(), name, change, options...)
 
+	if safeguard.IsShortPassword(change.Password) {
+		u.Warnings = append(u.Warnings, v.T("This password is easy to guess. Use at least %d characters.", password.MinLength))
+	}
+	inherited := u.NamedIn
+	if safeguard.InheritsRole(u.Rule, change.Role) {
+		inherited = append(inherited, u.Rule)
+	}
+	if stored.Name == "" && len(inherited) > 0 {
+		u.Warnings = append(u.Warnings, v.T("This name already has access through %s. Check that this is meant for the new user.",
+			strings.Join(inherited, ", ")))
+	}
 	if change.Role != "" && u.Role != "" && u.Role != change.Role {
 		u.Warnings = append(u.Warnings, v.T("The user has the role %s, because sign_in.roles also has the entry %s.", u.Role, u.Rule))
 	}
@@ -96,23 +112,11 @@ func removeUserDialog(v *request) (*dialog, error) {
 	if len(u.NamedIn) > 0 {
 		text = append(text, v.T("A new user of this name gets its access, unless you edit: %s", strings.Join(u.NamedIn, ", ")))
 	}
-	tokens, tokensErr := api.All(v.ctx(), v.api.Tokens)
-	userTokens, userTokensErr := api.All(v.ctx(), v.api.UserTokens)
-	own, ofPrograms := grant.TokensOf(u.Name, tokens.Items, userTokens.Items)
-	var names []string
-	for _, t := range own {
-		names = append(names, t.Name+" ("+t.ID+")")
-	}
-	for _, t := range ofPrograms {
-		names = append(names, t.User+" ("+t.ID+")")
-	}
-	if len(names) > 0 {
-		text = append(text, v.T("The user may hold these tokens, which stay valid until you revoke them: %s", strings.Join(names, ", ")))
-	}
+	text = append(text, v.remainingTokens(u.Name)...)
 	return &dialog{
 		Title: v.T("Remove the user %s?", name), Text: text,
 		Command: command("usher", "user", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("people"),
-	}, cmp.Or(err, tokensErr, userTokensErr)
+	}, err
 }
 
 func removeUser(v *request, _ url.Values) (*pageModel, error) {

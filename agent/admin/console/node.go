@@ -65,7 +65,7 @@ func node(v *request) (*pageModel, error) {
 		}
 	}
 	return &pageModel{
-		Title: n.Name, Lead: p.lead(), Up: &link{v.T("Nodes"), at("nodes")}, Buttons: p.buttons(p.all()...), Parts: []string{"day", "node"},
+		Title: n.Name, Lead: p.lead(), Up: &link{v.T("Nodes"), at("nodes")}, Buttons: p.buttons(p.all()...), Parts: []string{"node", "day"},
 		Data: p,
 	}, nil
 }
@@ -186,8 +186,8 @@ func editNode(v *request, form url.Values) (*pageModel, error) {
 		}
 	}
 
-	_, err = v.api.UpdateNode(v.ctx(), name,
-		api.NodeUpdate{Weight: &weight, Priority: &priority, Tags: &tags, PublicName: &public}, api.IfMatch(form.Get("etag")), filesConsent(form))
+	update := api.NodeUpdate{Weight: &weight, Priority: &priority, Tags: &tags, PublicName: &public}
+	_, err = v.api.UpdateNode(v.ctx(), name, update, sparingPages(form, api.IfMatch(form.Get("etag")), filesConsent(form))...)
 	return redirectTo(at("nodes", name)), err
 }
 
@@ -332,6 +332,10 @@ func drainEngineDialog(v *request) (*dialog, error) {
 	}
 	if e.Shared {
 		q.Title = v.T("Drain %s?", e.Name)
+	}
+
+	if len(e.SameServer) > 0 {
+		q.Text = append(q.Text, v.T("The same server still takes users as %s. Drain that too before you stop it.", v.Some(e.SameServer)))
 	}
 	if e.Sessions > 0 {
 		q.Text = append(q.Text,

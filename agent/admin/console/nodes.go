@@ -3,10 +3,10 @@ package console
 import (
 	"html/template"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -120,19 +120,6 @@ func (v *request) NodeButtons(n api.Node) []button {
 	return v.buttons(button{Name: v.T("Activate"), Href: at("nodes", n.Name, "activate"), Needs: "operator", Class: "quiet"})
 }
 
-// others returns the names of the nodes other than n that currently accept new sessions.
-func (v *request) others(n api.Node) ([]string, error) {
-	all, err := v.api.Nodes(v.ctx(), api.Page(api.MaxPage, ""))
-	var out []string
-	for _, o := range all.Items {
-		healthy := len(o.Forwards) > 0 || slices.ContainsFunc(o.Engines, func(e api.Engine) bool { return e.Health == peer.Healthy })
-		if o.ID != n.ID && o.State == peer.StateActive && o.Status == peer.StatusAlive && healthy {
-			out = append(out, o.Name)
-		}
-	}
-	return out, err
-}
-
 // Some joins the first three names and summarizes the rest as "and N more".
 func (v *request) Some(all []string) string {
 	const few = 3
@@ -147,10 +134,11 @@ func drainDialog(v *request) (*dialog, error) {
 	if err != nil {
 		return nil, err
 	}
-	others, err := v.others(n)
+	all, err := v.api.Nodes(v.ctx(), api.Page(api.MaxPage, ""))
 	if err != nil {
 		return nil, err
 	}
+
 	q := &dialog{
 		Title: v.T("Drain %s?", n.Name), Command: command("usher", "node", "drain", n.Name), Back: at("nodes", n.Name),
 		Do: v.T("Drain %s", n.Name),
@@ -163,6 +151,8 @@ func drainDialog(v *request) (*dialog, error) {
 			{Name: "standby", Label: v.T("Put the node on standby after draining"), Kind: "check"},
 		},
 	}
+
+	others := safeguard.OtherNodes(all.Items, n.ID)
 	q.Text = []string{v.T("New sessions will go to %s.", v.Some(others))}
 	if len(others) == 0 {
 		q.Danger, q.Text = true, []string{v.T("No other node is available. New sessions will be refused until you activate one.")}

@@ -202,7 +202,7 @@ func set(v *request, form url.Values) (*pageModel, error) {
 	if etag := form.Get("etag"); etag != "" {
 		only = api.IfMatch(etag)
 	}
-	s, err := v.api.SetSetting(v.ctx(), key, form.Get("value"), only)
+	s, err := v.api.SetSetting(v.ctx(), key, form.Get("value"), sparingPages(form, only)...)
 	return v.afterSetting(key, s.Warnings), err
 }
 
@@ -243,7 +243,7 @@ func unset(v *request, form url.Values) (*pageModel, error) {
 	if etag := form.Get("etag"); etag != "" {
 		only = append(only, api.IfMatch(etag))
 	}
-	s, err := v.api.UnsetSetting(v.ctx(), key, only...)
+	s, err := v.api.UnsetSetting(v.ctx(), key, sparingPages(form, only...)...)
 	return v.afterSetting(key, s.Warnings), err
 }
 
@@ -277,7 +277,7 @@ func importSettings(v *request, form url.Values) (*pageModel, error) {
 	if in.Reset = form.Get("reset") != ""; len(in.Settings) == 0 && !in.Reset { // the export of a cluster that has only defaults
 		return redirectTo(at("settings")), nil
 	}
-	out, err := v.api.ImportSettings(v.ctx(), in)
+	out, err := v.api.ImportSettings(v.ctx(), in, sparingPages(form)...)
 	if len(out.Warnings) > 0 {
 		return v.warned(v.T("The settings were imported, with warnings"), at("settings"), out.Warnings...), nil
 	}

@@ -19,13 +19,12 @@ type signInPage struct {
 	Problem  string
 }
 
-// Login returns the query string that carries a pending usher login request through the sign-in, or "" if there is none.
-func (p *signInPage) Login() string {
-	to, err := url.Parse(p.To)
-	if err != nil || to.Query().Get("login") == "" {
+// Return returns the query string that carries the requested page through single sign-on, or "" if there is none.
+func (p *signInPage) Return() string {
+	if p.To == "" {
 		return ""
 	}
-	return "?" + url.Values{"login": {to.Query().Get("login")}}.Encode()
+	return "?" + url.Values{"to": {p.To}}.Encode()
 }
 
 func (c *console) serveSignIn(w http.ResponseWriter, r *http.Request) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -186,7 +187,7 @@ func putTask(v *request, form url.Values) (*pageModel, error) {
 		if etag := form.Get("etag"); etag != "" && etag != was.Etag {
 			return nil, &api.Problem{
 				Status: http.StatusPreconditionFailed, Code: api.CodePrecondition,
-				Detail: v.T("Another user has changed this task in the meantime. Review the form and save again."),
+				Detail: v.T("Another user has changed this in the meantime. Review the form and submit it again."),
 			}
 		}
 		unseen = form.Get("seen") != timing(t) && timing(was.TaskSpec) != timing(t)
@@ -194,8 +195,15 @@ func putTask(v *request, form url.Values) (*pageModel, error) {
 	if try := form.Get("try") != ""; try || unseen {
 		return v.previewTask(t, form, !try)
 	}
-	_, err = v.api.PutTask(v.ctx(), name, t, only)
-	return redirectTo(at("tasks", name)), err
+
+	if _, err = v.api.PutTask(v.ctx(), name, t, only); err != nil || t.Program == "" {
+		return redirectTo(at("tasks", name)), err
+	}
+	libraries, _ := api.All(v.ctx(), v.api.Libraries) // The task is saved, so a user who may not list them only misses the note.
+	if effect := safeguard.EffectOnPeople(t.Writes, libraries.Items); effect != "" {
+		return v.warned(v.T("The task %s is saved", name), at("tasks", name), effect), nil
+	}
+	return redirectTo(at("tasks", name)), nil
 }
 
 // timing returns a digest of the fields that determine when a task runs.

@@ -444,10 +444,20 @@ func (v *request) scaleOf(f api.Figures, ahead bool) scale {
 }
 
 func (v *request) describeOutage(a api.Absence) string {
-	if a.Until.IsZero() {
-		return v.T("%s has been down since %s", a.Node.Name, v.When(a.From))
+	// A node cannot tell another node's failure from the loss of its own link, so it states only what it has seen.
+	observer := v.Me.Node
+	isCertain := a.Stopped || a.Node.ID == observer.ID
+
+	switch from := v.When(a.From); {
+	case isCertain && a.Until.IsZero():
+		return v.T("%s has been down since %s", a.Node.Name, from)
+	case isCertain:
+		return v.T("%s was down for %s from %s", a.Node.Name, v.Took(a.Until.Sub(a.From)), from)
+	case a.Until.IsZero():
+		return v.T("%s has not reached %s since %s", observer.Name, a.Node.Name, from)
+	default:
+		return v.T("%s could not reach %s for %s from %s", observer.Name, a.Node.Name, v.Took(a.Until.Sub(a.From)), from)
 	}
-	return v.T("%s was down for %s from %s", a.Node.Name, v.Took(a.Until.Sub(a.From)), v.When(a.From))
 }
 
 // place returns the position of t, clamped to the ends of the axis.

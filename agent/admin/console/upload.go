@@ -26,7 +26,10 @@ func uploadDialog(v *request) (*dialog, error) {
 	library, folder := v.r.PathValue("library"), v.Query("folder")
 	return &dialog{
 		Title: v.T("Upload to %s", library),
-		Text:  []string{v.T("The files are published together. Each replaces the file of the same name, which you can still restore.")},
+		Text: []string{
+			v.T("The files are published together. Each replaces the file of the same name, which you can still restore."),
+			v.T("Close a database before you upload it, and do not upload its journal."), // Only the command can see a journal.
+		},
 		Fields: []field{
 			{Name: "folder", Label: v.T("Folder"), Value: folder, Help: v.T("Leave empty for the top of the library.")},
 			{Name: "file", Label: v.T("Files"), Kind: "file", Many: true, Required: true},

@@ -108,11 +108,19 @@ func signUserOutDialog(v *request) (*dialog, error) {
 func signUserOut(v *request, form url.Values) (*pageModel, error) {
 	user := strings.TrimSpace(form.Get("user"))
 	open, listErr := v.api.Sessions(v.ctx(), api.SessionFilter{User: user}, api.Page(1, ""))
-	err := v.api.SignOutUser(v.ctx(), user)
-	if err == nil && listErr == nil && len(open.Items)+len(open.Missing) == 0 {
-		err = &fieldError{Field: "user", Text: v.T("The sign-out is recorded, but no open session had this user name. Check its spelling and case.")}
+	if err := v.api.SignOutUser(v.ctx(), user); err != nil {
+		return nil, err
 	}
-	return redirectTo(at("people")), err
+
+	tokens := v.remainingTokens(user)
+	switch {
+	case listErr == nil && len(open.Items)+len(open.Missing) == 0:
+		noSession := v.T("The sign-out is recorded, but no open session had this user name. Check its spelling and case.")
+		return nil, &fieldError{Field: "user", Text: strings.Join(append([]string{noSession}, tokens...), " ")}
+	case len(tokens) > 0:
+		return v.warned(v.T("The user %s is signed out", user), at("access"), tokens...), nil
+	}
+	return redirectTo(at("people")), nil
 }
 
 // providers returns the table of identity providers and their allowed users.
@@ -308,7 +316,12 @@ func putProvider(v *request, form url.Values) (*pageModel, error) {
 	if len(change.Allow) == 0 {
 		return nil, &fieldError{"allow", v.T("Specify who may sign in. An account at the provider is not enough.")}
 	}
-	_, err := v.api.PutProvider(v.ctx(), name, change, only)
+
+	options := []api.Option{only}
+	if change.Secret == "" { // The form would lose the secret with a question.
+		options = sparingPages(form, only)
+	}
+	_, err := v.api.PutProvider(v.ctx(), name, change, options...)
 	return redirectTo(at("people")), err
 }
 
@@ -345,7 +358,12 @@ func useProviderDialog(v *request) (*dialog, error) {
 }
 
 func useProvider(v *request, form url.Values) (*pageModel, error) {
-	got, err := v.api.UseProvider(v.ctx(), v.r.PathValue("provider"), api.ProviderUse{URL: strings.TrimSpace(form.Get("url"))})
+	use := api.ProviderUse{URL: strings.TrimSpace(form.Get("url"))}
+	if err := v.confirmSignInHost(form, use.URL); err != nil {
+		return nil, err
+	}
+
+	got, err := v.api.UseProvider(v.ctx(), v.r.PathValue("provider"), use, sparingPages(form)...)
 	if err != nil {
 		return nil, err
 	}

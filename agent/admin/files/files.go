@@ -362,6 +362,15 @@ func CheckUnused(v fsm.View, name string) error {
 		return rest.NewProblem(http.StatusConflict, api.CodeConflict,
 			"cannot remove library "+name+": nodes archive their logs in it", "first run usher setting unset log.archive")
 	}
+
+	// The engines would keep serving the apps from their folders, although no command lists them any more.
+	if name == api.AppsLibrary {
+		if names := AppNames(v); len(names) > 0 {
+			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
+				"cannot remove library "+name+": it holds these apps: "+excerpt.List(names, 5, ", "), "first remove each with usher app remove")
+		}
+	}
+
 	for _, t := range v.Tasks() {
 		files := v.TaskFiles(t.Name)
 		if v.Library(name) != nil && files != nil &&

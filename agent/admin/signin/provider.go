@@ -67,9 +67,13 @@ func (h *Service) beginUserSignIn(c *rest.Call) {
 		redirect(c, rest.ConsolePath) // A link from another site must not start a sign-in.
 		return
 	}
+
 	to := rest.ConsolePath
-	if login := c.Param("login"); login != "" { // The user came from usher login.
+	switch page, login := c.Param("to"), c.Param("login"); {
+	case login != "": // The user came from usher login, through the page of an earlier release.
 		to += "?login=" + url.QueryEscape(login)
+	case strings.HasPrefix(page, rest.ConsolePath) && len(page) <= pass.MaxPath:
+		to = page
 	}
 	h.redirectToDoor(c, to, 1)
 }

@@ -2,6 +2,7 @@ package grant
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -154,6 +155,26 @@ func (p Place) LikelyQuery() string {
 		return found[1] + found[2]
 	}
 	return ""
+}
+
+// IsList reports whether a pattern was meant as several, such as "/hr/*, /pay/*". It would match none of them. The names of documents and
+// folders may contain commas and spaces, so those count only before a path's slash or after a wildcard.
+func (p Place) IsList() bool {
+	pattern := p.Document + p.Path
+	contains := func(part string) bool { return strings.Contains(pattern, part) }
+	if strings.HasPrefix(pattern, "/") {
+		return slices.ContainsFunc([]string{",/", ";/", " /", "*, "}, contains)
+	}
+	return contains("*,")
+}
+
+// ListAdvice explains why a new grant is refused if its pattern is a list, and what to do instead. It returns "" for other patterns.
+func ListAdvice(p Place) (why, next string) {
+	if !p.IsList() {
+		return "", ""
+	}
+	return fmt.Sprintf("%q looks like a list, but a grant has one pattern, so it would protect nothing", p.Document+p.Path),
+		"add one grant for each folder or document; if a name really has that comma or space, write the wildcard ? instead"
 }
 
 // BeyondPath returns the query or the fragment that a pattern has, such as ?title=Salaries, or "". Grants are matched against neither. A

@@ -33,3 +33,17 @@ func TestOverlapMatchesOnlyWhatBothPatternsDo(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyUnmistakableListsAreLists(t *testing.T) {
+	for place, want := range map[Place]bool{
+		{Path: "/hr/*,/pay/*"}: true, {Path: "/hr/*, /pay/*"}: true, {Path: "/hr/* /pay/*"}: true, {Path: "/hr/*;/pay/*"}: true,
+		{Path: "/hr/*, pay/*"}: true, {Document: "hr*, pay*"}: true, {Document: "hr*,pay*"}: true, {Document: "/hr/*, /pay/*"}: true,
+
+		{Path: "/Pay, 2030/*"}: false, {Path: "/Human Resources/*"}: false, {Path: "/rcs/*,v"}: false, {Path: "/*;jsessionid*"}: false,
+		{Path: "/ends in a space?/*"}: false, {Document: "Sales, North"}: false, {Document: "Sales / North"}: false,
+	} {
+		if got := place.IsList(); got != want {
+			t.Errorf("%+v.IsList() = %t, want %t", place, got, want)
+		}
+	}
+}

@@ -205,7 +205,7 @@ func germanConsole() map[string]string {
 		"yes":                                "ja",
 
 		"Another user has changed this field to %s in the meantime.":                          "Inzwischen hat es jemand auf %s gesetzt.",
-		"Another user has changed this task in the meantime. Review the form and save again.": "Ein anderer Benutzer hat diese Aufgabe inzwischen geändert. Prüfen Sie das Formular und speichern Sie erneut.",
+		"Another user has changed this in the meantime. Review the form and submit it again.": "Ein anderer Benutzer hat dies inzwischen geändert. Prüfen Sie das Formular und senden Sie es erneut.",
 		"Another user has cleared this field in the meantime.":                                "Inzwischen hat jemand das Feld geleert.",
 		"Bring the unreachable voters back online, and the cluster recovers automatically within a second. If several failed at once, look for a common cause, such as a switch, a host or the power supply.": "Bringen Sie die nicht erreichbaren Voter wieder online; der Cluster erholt sich dann binnen einer Sekunde automatisch. Sind mehrere zugleich ausgefallen, suchen Sie nach einer gemeinsamen Ursache, etwa Switch, Host oder Stromversorgung.",
 		"Changes to settings, rules, tokens and licenses":                                                           "Änderungen an Einstellungen, Regeln, Token und Lizenzen",

@@ -40,7 +40,7 @@ func germanConsoleUsers() map[string]string {
 			"und geben Sie das Dokument frei. Unter einer Berechtigung für die ganze Anwendung " +
 			"lässt sich keine einzelne Seite reservieren.",
 
-		"Apps or documents":                      "Apps oder Dokumente",
+		"App or document":                        "App oder Dokument",
 		"A grant for paths opens":                "Eine Berechtigung für Pfade öffnet",
 		"only these paths":                       "nur diese Pfade",
 		"the whole application":                  "die ganze Anwendung",
@@ -195,7 +195,7 @@ func germanConsoleUsers() map[string]string {
 		"One session is open.":                     "Eine Sitzung ist offen.",
 		"Open user sessions on the engines.":       "Offene Benutzersitzungen auf den Engines.",
 		"or path":                                  "oder Pfad",
-		"Paths (instead of documents)":             "Pfade (statt Dokumenten)",
+		"Path (instead of a document)":             "Pfad (statt eines Dokuments)",
 		"Pending release":                          "Freigabe ausstehend",
 		"pending release":                          "Freigabe ausstehend",
 		"Provider":                                 "Anbieter",
@@ -338,7 +338,7 @@ func germanConsoleUsers() map[string]string {
 		"The license is valid and does not expire.":                                                                                                                                           "Die Lizenz ist unbefristet gültig.",
 		"The new machine takes over this node's name and place. Leave empty to add a node.":                                                                                                   "Der neue Rechner übernimmt Namen und Platz dieses Knotens. Leer lassen, um einen Knoten hinzuzufügen.",
 		"The new token has the same role and scope. The old token stays valid for a while so that you can update its clients.":                                                                "Das neue Token hat dieselbe Rolle und denselben Geltungsbereich. Das alte bleibt vorübergehend gültig, damit Sie die Clients umstellen können.",
-		"The portal is disabled. Enable it to show users the documents that they can open.":                                                                                                   "Das Portal ist deaktiviert. Aktivieren Sie es, um Benutzern ihre Dokumente anzuzeigen.",
+		"The portal is disabled, except in applications whose own settings enable it, as the preset apps does.":                                                                               "Das Portal ist deaktiviert, außer in Anwendungen, deren eigene Einstellungen es aktivieren, wie bei der Vorlage apps.",
 		"The portal shows users the documents that they can open. Customize how documents appear in it.":                                                                                      "Das Portal zeigt Benutzern die Dokumente, die sie öffnen dürfen. Hier passen Sie deren Darstellung an.",
 		"The portal will show the document's name without an image. The document itself is not deleted.":                                                                                      "Das Portal zeigt dann den Dokumentnamen ohne Bild. Das Dokument selbst wird nicht gelöscht.",
 		"The program that uses this token loses access immediately, and its session ends.":                                                                                                    "Das Programm, das dieses Token verwendet, verliert sofort den Zugriff, und seine Sitzung endet.",

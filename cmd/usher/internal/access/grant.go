@@ -110,8 +110,13 @@ func grantAdd(c *command.Call) error {
 		return command.Usage("use --to group:NAME, --to user:NAME, --to signed-in or --to anyone",
 			"a grant needs --to, which says who gets access")
 	}
-	if why, next := grant.QueryAdvice(grant.Place{Document: spec.Document, Path: spec.Path}); why != "" {
+
+	place := grant.Place{Document: spec.Document, Path: spec.Path}
+	if why, next := grant.QueryAdvice(place); why != "" {
 		return command.Usage(next, "the grant would match no request, because %s", why)
+	}
+	if why, next := grant.ListAdvice(place); why != "" { // The API refuses it too, but only after the question below.
+		return command.Usage(next, "%s", why)
 	}
 
 	known := sessions.KnownApplications(c)

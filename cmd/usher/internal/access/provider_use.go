@@ -3,15 +3,11 @@ package access
 import (
 	"cmp"
 	"context"
-	"net/url"
-	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/base/certs"
-	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -53,38 +49,26 @@ func addLocalProvider(c *command.Call) error {
 
 // confirmHost asks at a terminal if only a private root covers the host of --url. The agent accepts such a host, even if it is mistyped.
 func confirmHost(c *command.Call) error {
-	host := hostOf(c.CLI.String("url"))
+	host := safeguard.HostOf(c.CLI.String("url"))
 	if host == "" || !c.Terminal.In || c.CLI.Bool("yes") {
 		return nil
 	}
+
 	roots, err := command.ListAll(c, c.API.PrivateCAs)
-	if err != nil || !slices.ContainsFunc(roots.Items, func(ca api.PrivateCA) bool { return doorcerts.Within(host, ca.Domain) }) {
+	if err != nil || len(roots.Items) == 0 {
 		return err
 	}
 
-	settings, err := command.InvokeWith(c, c.API.ExportSettings, false)
-	if err != nil {
-		return err
-	}
-	known := []string{strings.ToLower(settings.Settings[string(fsm.APIHost)]), hostOf(settings.Settings[string(fsm.SignInURL)])}
-
+	settings, settingsErr := command.InvokeWith(c, c.API.ExportSettings, false)
 	applications, err := command.ListAll(c, c.API.Applications)
-	for _, a := range applications.Items {
-		known = append(known, (&fsm.Application{Hosts: a.Hosts}).HostNames()...)
-	}
-	if err != nil || certs.Matches(known, host) {
+	if err = cmp.Or(settingsErr, err); err != nil {
 		return err
+	}
+
+	if !safeguard.IsUnknownSignInHost(host, roots.Items, settings.Settings, applications.Items) {
+		return nil
 	}
 	return c.Confirm("neither the console nor an application has the host %s. If it is mistyped, no one can sign in. Use it anyway", host)
-}
-
-// hostOf returns the host of a URL in lowercase, or "" if the URL is invalid.
-func hostOf(address string) string {
-	u, err := url.Parse(address)
-	if err != nil {
-		return ""
-	}
-	return strings.ToLower(u.Hostname())
 }
 
 // confirmSwitch asks at a terminal before another provider replaces the one in use.

@@ -5,10 +5,10 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/password"
@@ -61,7 +61,7 @@ func userCommand(p *command.Program) *cli.Command {
 // newPassword reads a password, and warns if it is short.
 func newPassword(c *command.Call) (string, error) {
 	text, err := readPassword(c)
-	if err == nil && utf8.RuneCountInString(text) < password.MinLength {
+	if err == nil && safeguard.IsShortPassword(text) {
 		fmt.Fprintf(c.Stderr, "warning: this password is easy to guess; use at least %d characters\n", password.MinLength)
 	}
 	return text, err
@@ -134,7 +134,7 @@ func userAdd(c *command.Call) error {
 	} else if err != nil {
 		return err
 	}
-	if role == "" && strings.HasPrefix(u.Rule, fsm.LocalRoleKind+":") {
+	if safeguard.InheritsRole(u.Rule, role) {
 		c.Warn("%s already has the entry %s; check that this is meant for the new user", grant.SettingRoles, u.Rule)
 	}
 	if len(u.NamedIn) > 0 {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -53,6 +54,9 @@ type Program struct {
 	CacheDir       string        // the user's cache directory, or ""
 	DevDir         DevDir        // where this user's development agents are
 	Umask          os.FileMode   // the original umask, which applies to downloaded files
+
+	// Dial replaces the operating system's network for the admin API, except with HTTPS. It may be nil.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // Terminals records which of the standard streams are terminals.

@@ -199,6 +199,11 @@ func licenseRemove(c *command.Call) error {
 	if l.Standing == noLicense {
 		return command.Failed("", "there is no license")
 	}
+
+	required, _ := command.InvokeWith(c, c.API.Setting, "license.required") // An error only costs the warning.
+	if required.Value == "true" {
+		c.Warn("new sessions will be refused, because license.required is set")
+	}
 	if err := c.Confirm("remove the license%s, applied %s by %s", serial(l.Serial), c.RelativeTime(l.At), l.By); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/certs"
@@ -74,7 +75,8 @@ func WarnOfSignInHost(c *command.Call, isStale func(host string) bool, better st
 
 // warnOfLostHosts warns if users sign in at a host that an application had before a change, but no longer has.
 func warnOfLostHosts(c *command.Call, before, after []string) {
-	lost := slices.DeleteFunc(hostNames(before), func(host string) bool { return slices.Contains(hostNames(after), host) })
+	kept := safeguard.HostNames(after)
+	lost := slices.DeleteFunc(safeguard.HostNames(before), func(host string) bool { return slices.Contains(kept, host) })
 	if len(lost) > 0 {
 		WarnOfSignInHost(c, func(host string) bool { return certs.Matches(lost, host) }, "https://HOST")
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/engine/presets"
@@ -434,7 +435,7 @@ func warnOfCatalogue(c *command.Call, application string) {
 			"list them with usher catalogue list\n", output.Printable(err.Error()))
 	}
 	for _, e := range entries.Items {
-		if name, own := strings.CutPrefix(e.Document, application+":"); own && name != "" && !e.Hidden {
+		if safeguard.ExposesEntry(application, e.Document, e.Hidden) {
 			fmt.Fprintf(c.Stderr, "warning: users of the default application may see this application's catalog entries, such as %s; "+
 				"remove them with usher catalogue remove\n", output.Printable(e.Document))
 			return

@@ -1,17 +1,15 @@
 package sessions
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -49,18 +47,18 @@ func AskHTTPS(c *command.Call, application string, spec *api.ApplicationSpec) (h
 			return h, confirmEndOfHTTPS(c, before, spec.Settings)
 		}
 		if spec.Settings[httpsKey] == "true" {
-			warnOfNewRoots(c, hostNames(spec.Hosts))
+			warnOfNewRoots(c, safeguard.HostNames(spec.Hosts))
 		}
 		h.c, h.plain = c, spec.Settings[httpsKey] == ""
 		return h, nil
 	}
 	spec.Settings = WithHTTPS(spec.Settings)
-	if h.Certificates, err = PrepareCertificates(c, hostNames(spec.Hosts), h.again); err != nil || len(h.created) == 0 || len(h.replaced) > 0 {
+	if h.Certificates, err = PrepareCertificates(c, safeguard.HostNames(spec.Hosts), h.again); err != nil || len(h.created) == 0 || len(h.replaced) > 0 {
 		return h, err
 	}
 	all, err := command.ListAll(c, c.API.Applications)
 	inUse := func(a api.Application) bool {
-		return slices.ContainsFunc(hostNames(a.Hosts), func(host string) bool { return slices.Contains(h.hosts, host) })
+		return slices.ContainsFunc(safeguard.HostNames(a.Hosts), func(host string) bool { return slices.Contains(h.hosts, host) })
 	}
 	if err != nil || !slices.ContainsFunc(all.Items, inUse) {
 		return h, err
@@ -91,10 +89,7 @@ func warnOfNewRoots(c *command.Call, hosts []string) {
 	all, _ := command.ListAll(c, c.API.Certificates) // The change itself reports any error.
 	isRoot := func(x api.DoorCertificate) bool { return x.Source == api.CertificateIsRoot }
 	for _, host := range hosts {
-		covers := func(x api.DoorCertificate) bool {
-			return certs.Matches(x.Hosts, host) || isRoot(x) && doorcerts.Within(host, x.Hosts[0])
-		}
-		if doorcerts.IsPrivateName(host) && slices.ContainsFunc(all.Items, isRoot) && !slices.ContainsFunc(all.Items, covers) {
+		if slices.ContainsFunc(all.Items, isRoot) && safeguard.NeedsRoot(host, all.Items) {
 			fmt.Fprintf(c.Stderr, "warning: no private CA covers %s, so its users need another root; usher cluster ca --doors prints it\n", host)
 		}
 	}
@@ -114,18 +109,10 @@ func confirmEndOfHTTPS(c *command.Call, before, after map[string]string) error {
 		return nil
 	}
 	all, err := command.InvokeWith(c, c.API.ExportSettings, false)
-	if err != nil || cmp.Or(after[string(fsm.UserSource)], all.Settings[string(fsm.UserSource)]) != fsm.SourceSignIn {
+	if err != nil || !safeguard.EndsHTTPSOfSignIn(before, after, all.Settings[string(fsm.UserSource)]) {
 		return err
 	}
 	return c.Confirm("signing in requires HTTPS, so this locks the application's users out unless something else serves it. Continue")
-}
-
-func hostNames(hosts []string) []string {
-	a := fsm.Application{Hosts: make([]string, len(hosts))}
-	for i, host := range hosts {
-		a.Hosts[i] = strings.ToLower(host)
-	}
-	return a.HostNames()
 }
 
 // Await shows progress until each host of the stored application a has a certificate or an order has failed. If sign-in needs HTTPS
@@ -154,7 +141,7 @@ func (h HTTPS) Await(a api.Application) (_ api.Application, err error) {
 // forSignIn prepares for the certificates of an application to which the cluster has added HTTPS. If the cluster could not, it offers
 // Let's Encrypt at a terminal. Otherwise the application keeps its warning.
 func (h *HTTPS) forSignIn(a api.Application) (_ api.Application, err error) {
-	c, hosts := h.c, hostNames(a.Hosts)
+	c, hosts := h.c, safeguard.HostNames(a.Hosts)
 	switch {
 	case a.Settings[httpsKey] == "true":
 		fmt.Fprintln(c.Stderr, "HTTPS is turned on, because users sign in to this application")

@@ -13,13 +13,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/scheduler/run"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -112,26 +112,12 @@ func printSavedTask(c *command.Call, t api.Task) error {
 	if t.Program != "" {
 		// The task is saved, so a caller who may not list the libraries only misses the note.
 		if all, err := command.ListAll(c, c.API.Libraries); err == nil {
-			if effect := effectOnPeople(t.Writes, all.Items); effect != "" {
+			if effect := safeguard.EffectOnPeople(t.Writes, all.Items); effect != "" {
 				fmt.Fprintf(c.Stderr, "note: %s; to avoid that, use --writes direct, or declare files in a library that is not writable\n", effect)
 			}
 		}
 	}
 	return taskPrint(c, t, previewedDueTimes)
-}
-
-// effectOnPeople says how a program with these write patterns affects other changes in writable libraries, or returns "".
-func effectOnPeople(writes []string, libraries []api.Library) string {
-	for _, l := range libraries {
-		switch {
-		case l.Mode != fsm.ModeFolder:
-		case len(writes) == 0:
-			return "while this task runs, its node holds back people's changes in writable libraries, and those can fail the run"
-		case slices.ContainsFunc(writes, func(w string) bool { return strings.HasPrefix(w, l.Name+"/") }):
-			return "a failed run also undoes what people on its node have changed in the declared files of library " + l.Name
-		}
-	}
-	return ""
 }
 
 func taskSet(c *command.Call) error {

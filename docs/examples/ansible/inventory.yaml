@@ -3,7 +3,7 @@ usher:
   hosts:
     n1: {ansible_host: 10.0.0.1}
     n2: {ansible_host: 10.0.0.2}
-    n3: {ansible_host: 10.0.0.3} # for a node without engines, add usher_apps: false
+    n3: {ansible_host: 10.0.0.3} # for a node without engines, add run_apps: false
   vars:
     usher_package: usher.deb           # on this computer, next to the playbook
     usher_secrets: ~/usher-init.json   # on this computer, absolute or with ~; gets the tokens and the recovery key

@@ -83,10 +83,10 @@
       block:
         - name: Check that a lost node may be replaced # A machine without its data disk looks like a reinstalled one.
           ansible.builtin.assert:
-            that: inventory_hostname not in lost or inventory_hostname in usher_replace | default('') | split(',') | map('trim')
+            that: inventory_hostname not in lost or inventory_hostname in replace_nodes | default('') | split(',') | map('trim')
             fail_msg: The cluster has a node {{ inventory_hostname }}, but this machine has no /var/lib/usher/node.crt.
               If its disk is not mounted, mount it, and run the playbook again. If its data is lost, add
-              -e usher_replace={{ inventory_hostname }}, which signs all users out, and gives up the files that only this node had.
+              -e replace_nodes={{ inventory_hostname }}, which signs all users out, and gives up the files that only this node had.
             quiet: true
         - name: Create a join token
           ansible.builtin.command: usher join-token create --uses 1 --ttl 1h --output json
@@ -130,6 +130,6 @@
     # This comes last, because usher sets aside the apps of an earlier cluster only if the library for apps exists.
     - name: Turn on the engine for apps
       ansible.builtin.shell: systemctl is-active usher-apps; usher service start --apps
-      when: usher_apps | default(true) | bool
+      when: run_apps | default(true) | bool
       register: started
       changed_when: started.stdout_lines[0] != 'active' or 'updated' in started.stderr

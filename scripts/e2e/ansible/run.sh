@@ -168,7 +168,7 @@ reinstalled_first_machine() {
   expect "n1 is no node" fails is_node 1
 
   for n in 2 3 4; do guest "$n" sh -c 'systemctl start ssh && systemctl stop usher'; done
-  expect "n1 rejoins, although all agents were stopped" play -e usher_replace=n1
+  expect "n1 rejoins, although all agents were stopped" play -e replace_nodes=n1
   expect "there are no new secrets" test ! -e "$secrets"
   mv "$work/safe" "$secrets"
   one_cluster new.example
@@ -207,8 +207,8 @@ unmounted_disk() {
   expect "the cluster misses n3" soon is_lost 1 3
 
   ask 1 '.items[].id' join-token list >"$work/tokens"
-  expect "the playbook does not replace n3" refuses 'mount it.*usher_replace=n3'
-  expect "nor if another node is named" refuses 'mount it.*usher_replace=n3' -e usher_replace=n33
+  expect "the playbook does not replace n3" refuses 'mount it.*replace_nodes=n3'
+  expect "nor if another node is named" refuses 'mount it.*replace_nodes=n3' -e replace_nodes=n33
   expect "it creates no token" diff "$work/tokens" <(ask 1 '.items[].id' join-token list)
 
   guest 3 mount --bind /disk /var/lib/usher
@@ -220,7 +220,7 @@ unmounted_disk() {
 node_without_engines() {
   expect "n4 gives up its engines" guest 4 sh -ec 'systemctl disable --now usher-apps
     sed -i "/^engines:/,/^[a-z]/ { /^ /d; s/^engines:.*/engines: [none]/ }" /etc/usher/usher.yaml; systemctl restart usher'
-  sed -i 's/10\.0\.0\.4}/10.0.0.4, usher_apps: false}/' "$work/project/inventory.yaml"
+  sed -i 's/10\.0\.0\.4}/10.0.0.4, run_apps: false}/' "$work/project/inventory.yaml"
   expect "n4 is back" soon has_status 1 4 alive
   changes_nothing
 }

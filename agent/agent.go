@@ -69,6 +69,8 @@ type Options struct {
 	DemoEngine func() string
 	// DiskDelay is called within each write to the Raft log, so that tests can stall the disk. It may be nil.
 	DiskDelay func()
+	// RunProgram replaces the process of a task's program, which could not run in a test's fake time. It may be nil.
+	RunProgram func(ctx context.Context, name string) error
 	// LogBudget sets consensus.Config.LogBudget. It is for lab experiments.
 	LogBudget int64
 }

@@ -213,7 +213,7 @@ func (a *Agent) openWorkloads(ctx context.Context) (err error) {
 	a.teardown.push("engines", func() error { return a.engines.List().Close() })
 	a.runner, err = run.Open(run.Config{
 		Node: n, Vault: a.vault, Engines: a.engines.All(), Programs: cfg.Programs, Cores: o.Machine().Cores,
-		Calls: a.egress.Transport(nil), Outputs: filepath.Join(cfg.DataDir, datadir.Outputs),
+		Calls: a.egress.Transport(nil), Outputs: filepath.Join(cfg.DataDir, datadir.Outputs), RunProgram: o.RunProgram,
 	})
 	return err
 }

@@ -81,6 +81,8 @@ type Node struct {
 	Processes process.System
 	// Binary stands for the agent's program file; nil means that the agent cannot restart itself.
 	Binary restart.Binary
+	// RunProgram does the work of the programs in Config.Programs; nil means that they run as processes. Set it before Start.
+	RunProgram func(ctx context.Context, name string) error
 	// Unhealthy names the engines that the test breaks on purpose. Settle does not wait for them to be healthy.
 	Unhealthy []string
 	// Machine replaces the load of the machine, which is otherwise low. It may be set at any time.
@@ -258,7 +260,7 @@ func (n *Node) Start() {
 		DiskUsage:   func(string) (free, total uint64) { return 100<<30 - n.DiskUsed.Load(), 100 << 30 },
 		SocketUser:  func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },
 		ReloadDelay: n.Delay, Ring: n.Ring, AccessOut: n.Access, Now: n.Now, Processes: n.Processes, Binary: n.Binary,
-		ReadConfig: func() (config.Config, error) { return n.Config, nil },
+		ReadConfig: func() (config.Config, error) { return n.Config, nil }, RunProgram: n.RunProgram,
 	})
 	if err != nil {
 		n.c.T.Fatal(err)

@@ -47,6 +47,8 @@ type Runner struct {
 	outputs *output.Store
 	turns   turns
 
+	runProgram func(ctx context.Context, name string) error // see Config.RunProgram
+
 	mu       sync.Mutex
 	engines  []*engine.Engine
 	programs []Program // sorted by name
@@ -65,12 +67,15 @@ type Config struct {
 	Cores    int
 	Calls    *http.Transport // transport for HTTP tasks
 	Outputs  string          // directory for the output of runs
+
+	// RunProgram replaces the processes of programs in tests. It may be nil.
+	RunProgram func(ctx context.Context, name string) error
 }
 
 // Open reads the programs that this node offers, and opens the outputs of earlier runs.
 func Open(c Config) (*Runner, error) {
 	r := &Runner{
-		Node: c.Node, vault: c.Vault, engines: c.Engines, calls: NewCaller(c.Calls),
+		Node: c.Node, vault: c.Vault, engines: c.Engines, calls: NewCaller(c.Calls), runProgram: c.RunProgram,
 		Slots: min(max(1, c.Cores-2), fsm.MaxSlots),
 	}
 	var err error
@@ -195,6 +200,9 @@ func (r *Runner) dispatch(ctx context.Context, j scheduler.Job, out io.Writer) s
 	case fsm.ActionHTTP:
 		return r.call(ctx, j, out)
 	case fsm.ActionExec:
+		if r.runProgram != nil {
+			return scheduler.Outcome{Err: r.runProgram(ctx, j.Program)}
+		}
 		return r.program(ctx, j, out)
 	}
 	if j.App != "" {

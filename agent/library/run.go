@@ -63,6 +63,7 @@ type runFiles struct {
 	origins     map[folder.Stat]bool   // see noteOrigins; nil unless there can be deliveries
 	arrived     map[string]folder.File // guarded by replica.mu: see arrivals
 	redelivered map[string]bool        // guarded by replica.mu: see isRedelivered
+	spared      map[string]bool        // guarded by replica.mu: see spare
 
 	before folder.Listing         // set under replica.runsMu
 	kept   map[string]folder.File // versions that the run may overwrite
@@ -270,7 +271,10 @@ func (r *replica) addRun(p *runFiles) error {
 			}
 		}
 	}
-	r.runs[p.fence], p.arrived = p, map[string]folder.File{}
+
+	r.runs[p.fence] = p
+	p.arrived = map[string]folder.File{}
+	p.spared = map[string]bool{}
 	return nil
 }
 

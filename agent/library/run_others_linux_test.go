@@ -1,6 +1,7 @@
 package library
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -66,4 +67,68 @@ func TestAnotherProgramsTemporaryFileDoesNotFailARun(t *testing.T) {
 			t.Errorf("Publish after a published file was deleted = %v, want an error that names it", err)
 		}
 	})
+}
+
+// withExports runs a test while two runs that declare some files work on one node, in a library that is not writable.
+func withExports(t *testing.T, first, second string, test func(t *testing.T, m *machine, a, b *Run)) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		m := c.machine(1)
+		m.start(c)
+		c.awaitReplicas(1)
+		m.change("f", "published")
+
+		a := m.beginProgramOf("a", RunConfig{Writes: []string{"documents/" + first}})
+		b := m.beginProgramOf("b", RunConfig{Writes: []string{"documents/" + second}})
+		test(t, m, a, b)
+	})
+}
+
+func TestRunSparesAnotherRunsTemporaryFileWhateverItsName(t *testing.T) {
+	for _, temporary := range []string{"tmp.Xq3zK1", "out/tmp.Xq3zK1", "out/.b.json.Xq3zK1", "out/sedXq3zK1", "tmp.Xq3zK1/rows"} {
+		for _, succeeds := range []bool{true, false} {
+			t.Run(fmt.Sprint(temporary, "/", succeeds), func(t *testing.T) {
+				withExports(t, "out/*.csv", "out/b.json", func(t *testing.T, m *machine, a, b *Run) {
+					m.write(temporary, "first\n")
+					m.write("out/a.csv", "rows")
+					_, err := m.endProgram(a, succeeds, false)
+					testkit.OK(t, err)
+
+					m.write(temporary, m.file(temporary)+"last\n")
+					testkit.OK(t, os.MkdirAll(m.at("out"), 0o700))
+					testkit.OK(t, os.Rename(m.at(temporary), m.at("out/b.json")))
+					_, err = m.endProgram(b, true, false)
+					testkit.OK(t, err)
+					m.wantFiles("out/b.json", "first\nlast\n")
+				})
+			})
+		}
+	}
+}
+
+func TestUndeclaredFileOfOneRunDoesNotFailAnother(t *testing.T) {
+	withExports(t, "a.csv", "b.csv", func(t *testing.T, m *machine, a, b *Run) {
+		m.write("forgotten", "of a")
+		for _, run := range []*Run{a, b} {
+			_, err := m.endProgram(run, true, false)
+			testkit.OK(t, err)
+		}
+
+		// The declaration is missed once the task runs alone.
+		alone := m.beginProgramOf("a", RunConfig{Writes: []string{"documents/a.csv"}})
+		m.write("forgotten", "of a again")
+		_, err := m.endProgram(alone, true, false)
+		wantText(t, "the error of a run that is alone", fmt.Sprint(err), "documents/forgotten")
+	})
+}
+
+func TestRunBesideAnotherStillFailsForAPublishedFileAndItsOwnTemporaryOne(t *testing.T) {
+	for _, path := range []string{"f", "a.csv.tmp"} {
+		withExports(t, "a.csv", "b.csv", func(t *testing.T, m *machine, a, b *Run) {
+			defer b.Close(false)
+			m.write(path, "changed")
+			_, err := m.endProgram(a, true, false)
+			wantText(t, "the error", fmt.Sprint(err), "documents/"+path)
+		})
+	}
 }

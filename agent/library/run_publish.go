@@ -186,11 +186,13 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, now fol
 		case p.mayWrite(path):
 			wrote = append(wrote, path)
 		case glob.Generated(path): // Python writes its caches next to any script that it runs.
-		case p.wasTemporary(path), p.isOthersTemporary(path):
+		case p.wasTemporary(path):
 		default:
 			strays = append(strays, path)
 		}
 	}
+	strays = slices.DeleteFunc(strays, p.spare)
+
 	maps.DeleteFunc(now.Skipped, func(path, _ string) bool { return Ignores(ignore, path) || Ignores(ignore, path+"/") })
 	return wrote, strays, now, nil
 }
@@ -212,19 +214,28 @@ func (p *runFiles) isPublished(path string) bool {
 	return there
 }
 
-// isOthersTemporary reports whether a new file is named after what another run declares, and not after what this one does. The caller
-// holds r.runsMu.
-func (p *runFiles) isOthersTemporary(path string) bool {
+// spare reports whether a new, undeclared file may be another run's temporary file. If so, it tells the runs in the folder, because the
+// last of them to end would otherwise be blamed for a file that an earlier one has left. The caller holds r.runsMu.
+func (p *runFiles) spare(path string) bool {
 	if isNamedAfter(p.writes, path) || p.isPublished(path) {
 		return false
 	}
 
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+
+	isSpared := p.spared[path]
 	for _, other := range p.r.runs {
-		if isNamedAfter(other.writes, path) {
-			return true
-		}
+		isSpared = isSpared || other != p && len(other.writes) > 0
 	}
-	return false
+	if !isSpared {
+		return false
+	}
+
+	for _, run := range p.r.runs {
+		run.spared[path] = true
+	}
+	return true
 }
 
 // isNamedAfter reports whether a name differs from a match of case-folded patterns only by an added or replaced last extension, as out/a.csv.tmp and
@@ -237,7 +248,8 @@ func isNamedAfter(patterns []string, name string) bool {
 	stemOf := func(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
 	stem := stemOf(fsm.FoldPath(name))
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
-		return glob.Matches(pattern, stem) || glob.Matches(stemOf(pattern), stem)
+		hasName := path.Base(stemOf(pattern)) != "*" // Without its extension, out/*.csv would match any file.
+		return glob.Matches(pattern, stem) || hasName && glob.Matches(stemOf(pattern), stem)
 	})
 }
 

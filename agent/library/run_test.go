@@ -100,6 +100,8 @@ func TestTemporaryNamesDifferOnlyInTheLastExtension(t *testing.T) {
 		{"out/a.csv", "out/A.part", true},
 		{"out/a", "out/a.tmp", true},
 		{"out/a-*.csv", "out/a-1.csv.tmp", true},
+		{"out/*.csv", "out/a.csv.tmp", true},
+		{"out/*.csv", "out/tmp.Xq3zK1", false},
 		{"out/a.csv", "out/a", false},
 		{"out/a.csv", "out/a.tmp.csv", false},
 		{"out/a.csv", "out/.a.csv.tmp", false},

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"path"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -140,14 +139,6 @@ func (f *Folder) makeWritable(dir string) {
 	if info, err := f.root.Lstat(dir); err == nil && info.Mode()&0o700 != 0o700 && isOwnedByAgent(info) {
 		_ = f.root.Chmod(dir, info.Mode()&(fs.ModePerm|fs.ModeSetgid)|0o700) // The caller reports a directory that stays read-only.
 	}
-}
-
-// AccessAdvice says how to let the agent use a file or directory whose mode excludes it, as the modes that cp -r and mktemp set do.
-func (f *Folder) AccessAdvice(name string) string {
-	if runtime.GOOS == "windows" {
-		return "give the service's account the permission Modify"
-	}
-	return fmt.Sprintf("give its group access with chmod -R g+rwX %q", filepath.Join(f.cfg.Dir, onDisk(name)))
 }
 
 // install installs a prepared change.

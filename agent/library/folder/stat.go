@@ -145,7 +145,7 @@ type scan struct {
 // NotRegular is the reason that Skipped gives for a link, pipe, socket or device.
 const NotRegular = "only regular files are replicated, not links or special files"
 
-const deniedAdvice = "; give its group access with chmod -R g+rwX"
+const deniedAdvice = "; give it the library's group with chgrp -R, and that group access with chmod -R g+rwX"
 
 // IsDenied reports whether a path was skipped because of its mode.
 func (o Skipped) IsDenied(name string) bool { return strings.HasSuffix(o[name], deniedAdvice) }

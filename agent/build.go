@@ -249,6 +249,9 @@ func (a *Agent) buildAdmin(r *running) {
 		TaskPlaces: func(v fsm.View, t *fsm.Task) []fsm.Place {
 			return scheduler.Places(v, gossip.Peers(), projected.TaskRules(), n.Now(), t)
 		},
+		TaskGroup: func(v fsm.View, t *fsm.Task) *scheduler.Group {
+			return scheduler.GroupOf(v, gossip.Peers(), projected.TaskRules(), n.Now(), t)
+		},
 		TaskRules: projected.TaskRules, UsableRules: projected.UsableRules,
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
 		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,

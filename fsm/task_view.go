@@ -31,8 +31,13 @@ func (v View) Occurrences(task string) []*Occurrence { return occurrencesOf(v.tx
 
 // LatestOccurrences iterates over a task's occurrences, latest due time first.
 func (v View) LatestOccurrences(task string) iter.Seq[*Occurrence] {
+	return v.reversed(indexID, append([]byte(task), 0))
+}
+
+// reversed iterates backward over the occurrences whose keys in an index have a prefix.
+func (v View) reversed(index string, prefix []byte) iter.Seq[*Occurrence] {
 	return func(yield func(*Occurrence) bool) {
-		it, err := v.txn.GetReverse(tableOccurrences, indexID+"_prefix", append([]byte(task), 0))
+		it, err := v.txn.GetReverse(tableOccurrences, index+"_prefix", prefix)
 		if err != nil {
 			panic(err)
 		}
@@ -52,6 +57,9 @@ func (v View) EndedSince(t time.Time) iter.Seq[*Occurrence] {
 		}
 	}
 }
+
+// LatestEnded iterates over the occurrences of all tasks that have ended, latest first.
+func (v View) LatestEnded() iter.Seq[*Occurrence] { return v.reversed(indexEnded, nil) }
 
 // OpenOf returns a task's unfinished occurrences, sorted by due time.
 func (v View) OpenOf(task string) []*Occurrence { return openOf(v.txn, task) }

@@ -94,6 +94,8 @@ type Config struct {
 	WaitReason func(v fsm.View, t *fsm.Task, o *fsm.Occurrence) string
 	// TaskPlaces returns all nodes or engines where a task could run now.
 	TaskPlaces func(v fsm.View, t *fsm.Task) []fsm.Place
+	// TaskGroup returns the direct programs that run on one node with a task, or nil if it is not such a program.
+	TaskGroup func(v fsm.View, t *fsm.Task) *scheduler.Group
 	// TaskRules returns the function that evaluates the rules for running tasks, or nil if there are no such rules.
 	TaskRules func() scheduler.BlockingRule
 	// UsableRules returns the names of the rules for opening documents that allow an engine of one of the nodes.
@@ -258,7 +260,7 @@ func New(cfg Config) *Server {
 		sessions.Routes(sessionDeps),
 		tasks.Routes(tasks.Deps{
 			Overview: summary, Index: index, ValidateTask: cfg.ValidateTask, NextDue: cfg.NextDue, WaitReason: cfg.WaitReason,
-			TaskPlaces: cfg.TaskPlaces, Output: cfg.Output, Files: cfg.Files, Seal: cfg.Seal,
+			TaskPlaces: cfg.TaskPlaces, TaskGroup: cfg.TaskGroup, Output: cfg.Output, Files: cfg.Files, Seal: cfg.Seal,
 		}),
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
 		files.Routes(files.Deps{

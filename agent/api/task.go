@@ -66,6 +66,9 @@ type Task struct {
 	// Failed is set while the task needs attention, as the warning task_failed says. Last may be a later run with other values.
 	Failed *TaskFailures `json:"failed,omitempty"`
 
+	// Direct is set for a program that writes directly, and runs on one node together with others like it. It is omitted in lists.
+	Direct *DirectGroup `json:"direct,omitempty"`
+
 	App string `json:"app,omitempty"` // the app whose script it runs; only a deployment can change or remove such a task
 
 	InheritedZone string `json:"inherited_zone,omitempty"` // the time zone that a program without one gets from the tasks in After
@@ -75,6 +78,12 @@ type Task struct {
 	Usual Duration  `json:"usual,omitzero"` // median duration of the successful runs in Runs
 
 	Chain []Link `json:"chain,omitempty"` // upstream and downstream tasks, sorted by Step; omitted in lists
+}
+
+// DirectGroup describes the direct programs that can run on the same nodes as a task, and so run on one of them.
+type DirectGroup struct {
+	Node   *Ref `json:"node"`   // null if the next run may go to any eligible node
+	Others int  `json:"others"` // number of other tasks in the group
 }
 
 // TaskFailures lists the failed runs of a task that no later run has made up for.

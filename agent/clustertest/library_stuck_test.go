@@ -1,14 +1,18 @@
 package clustertest
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
@@ -64,4 +68,57 @@ func TestStuckNodeGetsUsersOnlyAsALastResortAndNoTaskThatNeedsItsFiles(t *testin
 			t.Errorf("after the repair, the task ran on %q, want %s", o.Node.Name, stuck.Name)
 		}
 	})
+}
+
+func TestCloneGetsNoRunsUntilItsFolderIsDeleted(t *testing.T) {
+	t.Parallel()
+	for name, hasEngine := range map[string]bool{"it has an engine": true, "it has only a configured folder": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				work := func(context.Context, string) error { return nil }
+				w := &reloadCluster{Cluster: New(t, 1, func(n *Node) { offerPrograms(n, work, "report") })}
+				w.withLibrary("documents")
+				original := w.Node(1)
+				original.Machine.Store(&agent.Machine{Cores: 6, CPUPermille: 600, MemFreeBytes: 8 << 30, MemTotalBytes: 16 << 30})
+				w.task("report", api.TaskSpec{Program: "report", Writes: []string{"none"}})
+
+				clone := w.Add()
+				testkit.OK(t, os.CopyFS(clone.documents(), os.DirFS(original.documents())))
+				if !hasEngine {
+					clone.Config.Engines = nil
+					clone.Config.Library.Folders = []string{"documents=" + clone.documents()}
+				}
+				w.JoinNode(clone)
+				time.Sleep(time.Minute)
+
+				if o := w.run("report"); o.Node.Name != original.Name {
+					t.Errorf("the task ran on %s, want the node whose folder is not refused", o.Node.Name)
+				}
+				if all := fmt.Sprint(warningsOf(clone)); !strings.Contains(all, "is a clone and the folder is its own copy, delete the folder") {
+					t.Errorf("the warnings are %s, want one to name the cure", all)
+				}
+
+				w.succeeds(original.API().Drain(t.Context(), original.Name, api.StateChange{}))
+				if o := w.run("report"); o.Node.Name != clone.Name {
+					t.Errorf("without another node, the task ran on %s, want the clone", o.Node.Name)
+				}
+				w.succeeds(original.API().Activate(t.Context(), original.Name, api.StateChange{}))
+
+				testkit.OK(t, os.RemoveAll(clone.documents()))
+				time.Sleep(time.Minute)
+				if o := w.run("report"); o.Node.Name != clone.Name {
+					t.Errorf("after the cure, the task ran on %s, want the idle clone", o.Node.Name)
+				}
+			})
+		})
+	}
+}
+
+// offerPrograms gives a node programs that run in fake time.
+func offerPrograms(n *Node, work func(ctx context.Context, name string) error, names ...string) {
+	n.RunProgram = work
+	for _, name := range names {
+		n.Config.Programs = append(n.Config.Programs, name+"=/bin/true")
+	}
 }

@@ -370,12 +370,17 @@ func (r *replica) catchUp(ctx context.Context, f *folder.Folder) error {
 	saw := f.Newest()
 	res, err := r.sendReport(ctx, r.statusReport(f))
 	if err != nil {
-		return fmt.Errorf("register this replica with the cluster: %w", err)
+		return r.unregistered(err)
 	}
+	if err := r.libs.remember(r.id, f.Disk()); err != nil { // An earlier rejection may have removed the record.
+		return err
+	}
+
 	v, err := r.viewAt(ctx, res.Revision)
 	if err != nil {
 		return err
 	}
+
 	if row := v.LibraryByID(r.id); row != nil {
 		id := sha256.Sum256(fmt.Append(nil, v.Cluster().UUID, " ", row.Restored)) // A recovery keeps the UUID.
 		h := folder.History{ID: binary.BigEndian.Uint64(id[:]), Until: row.Until, Restored: row.Restored, Reached: res.Revision}
@@ -385,6 +390,18 @@ func (r *replica) catchUp(ctx context.Context, f *folder.Folder) error {
 	}
 	r.loop.registered = f
 	return nil
+}
+
+// unregistered returns the problem of a replica whose first report has failed with err.
+func (r *replica) unregistered(err error) error {
+	err = fmt.Errorf("register this replica with the cluster: %w", err)
+	if !fsm.IsCode(err, fsm.CodeExists) {
+		return err
+	}
+
+	// The folder is another node's. If it stayed on record, an empty one in its place would be taken for an unmounted disk.
+	forgetErr := r.libs.remember(r.id, folder.Disk{})
+	return errors.Join(fmt.Errorf("%w; if this machine is a clone and the folder is its own copy, delete the folder", err), forgetErr)
 }
 
 // sendReport proposes a report. After a failure it returns the same error for retryEvery, because a proposal may wake the
@@ -467,8 +484,8 @@ func (r *replica) report(ctx context.Context) error {
 			Node: n.Self, Library: r.id, Disk: known.Disk, Folder: known.Folder, Complete: known.Complete, Missing: known.Missing,
 			Problem: clip(r.problem(), 500),
 		}
-	default:
-		return nil // There is nothing to report on, because the cluster has not registered this replica, or has rejected it.
+	default: // The cluster has not registered this replica, or has rejected it.
+		return r.reportRefusal(ctx, known)
 	}
 	// The counts in warnings change with every file. Such a change alone is not worth sending a command each time.
 	onlyNumbers := known != nil && len(warnings) > 0 && r.problem() == "" && sameCodes(known.Warnings(), warnings) &&
@@ -485,6 +502,25 @@ func (r *replica) report(ctx context.Context) error {
 	}
 	r.loop.statusAt = now
 	_, err := r.sendReport(ctx, is)
+	return err
+}
+
+// reportRefusal reports a refused folder as a stopped, empty replica, if only this node's configuration says that it has one. The
+// scheduler avoids other nodes with a refused folder because it misses their report, but would not miss this one's.
+func (r *replica) reportRefusal(ctx context.Context, known *fsm.Carrier) error {
+	n := r.libs.cfg.Node
+	row := n.View().LibraryByID(r.id)
+	self := n.View().Node(n.Self)
+	isUnexpected := row != nil && self != nil && !Carries(row, self, false)
+	isRefused := r.folder.Load() == nil || fsm.IsCode(r.loop.report.err, fsm.CodeExists)
+	if known != nil || !isUnexpected || !isRefused {
+		return nil
+	}
+
+	disk := sha256.Sum256(fmt.Append(nil, n.Self, " ", r.id)) // It only has to differ from all others.
+	_, err := n.Propose(ctx, &fsm.ReportCarrier{
+		Node: n.Self, Library: r.id, Disk: disk[:len(folder.Disk{})], Folder: r.dir, Problem: clip(r.problem(), 500),
+	})
 	return err
 }
 

@@ -28,7 +28,8 @@
 //
 // A run writes library files in its node's folders (Config.Files). They take effect with the command that ends the run,
 // which is then PublishRun instead of Finish; otherwise they are reverted. Runs that may write the same file exclude each
-// other, and a dependent run goes to a node that has its predecessor's files: see files.go.
+// other, and a dependent run goes to a node that has its predecessor's files: see files.go. Programs that write directly
+// stay together on one node: see direct.go.
 //
 // Runs that are not triggered by a due time, but by another task, an external call or the end of
 // the previous run, are created in the state by the triggering command (see package fsm), and the

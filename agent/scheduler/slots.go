@@ -70,3 +70,19 @@ func (l slotLimits) busyError(t *fsm.Task) error {
 	}
 	return errBusyCommands
 }
+
+// fullNodeError is errBusy for a program that must run on its group's node.
+type fullNodeError struct {
+	node string
+	slotLimits
+}
+
+func (e fullNodeError) Error() string {
+	setting := fsm.SchedulerParallelCommands
+	if e.Parallel > 0 { // It overrides the other setting.
+		setting = fsm.SchedulerParallel
+	}
+	return fmt.Sprintf("direct programs use one node at a time, and node %s has no free slot; see %s", e.node, setting)
+}
+
+func (fullNodeError) Unwrap() error { return errBusy }

@@ -109,6 +109,10 @@ func (p *taskPage) lead() string {
 	default:
 		out = append(out, p.T("This task %s, %s.", p.Does(t), cmp.Or(p.Starts(t.TaskSpec), p.T("when started manually"))))
 	}
+
+	if g := t.Direct; g != nil && g.Node != nil {
+		out = append(out, p.T("Direct programs that can run on the same nodes currently use %s.", g.Node.Name))
+	}
 	if t.Paused {
 		out = append(out, p.T("The task is paused."))
 	}

@@ -193,3 +193,15 @@ func TestTaskFormSetsHowATaskWrites(t *testing.T) {
 		}
 	}
 }
+
+func TestTaskPageNamesTheNodeOfDirectPrograms(t *testing.T) {
+	f := testCluster()
+	task := f["GET /v1/tasks/report-orders"].(api.Task)
+	task.Direct = &api.DirectGroup{Node: &api.Ref{Name: "n2"}, Others: 4}
+	f["GET /v1/tasks/report-orders"] = task
+
+	got := visitPage(t, f, "GET", "/console/tasks/report-orders", "")
+	if want := "Direct programs that can run on the same nodes currently use n2."; !strings.Contains(got.Body.String(), want) {
+		t.Errorf("the page with the status %d lacks %q", got.Code, want)
+	}
+}

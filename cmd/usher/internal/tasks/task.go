@@ -294,6 +294,23 @@ func taskShow(c *command.Call) error {
 // meant.
 const previewedDueTimes = 3
 
+// groupText says where a group of direct programs runs. It returns "" for nil.
+func groupText(g *api.DirectGroup) string {
+	if g == nil {
+		return ""
+	}
+
+	node := "any eligible node"
+	if g.Node != nil {
+		node = g.Node.Name
+	}
+
+	if g.Others == 0 {
+		return node
+	}
+	return node + ", with " + output.Plural(g.Others, "other direct task")
+}
+
 // taskPrint prints a task, followed by at most due upcoming run times.
 func taskPrint(c *command.Call, t api.Task, due int) error {
 	return c.PrintState(t, t.Meta, func(o *output.Printer) {
@@ -308,6 +325,7 @@ func taskPrint(c *command.Call, t api.Task, due int) error {
 			"task", t.Name,
 			"does", workOf(t),
 			"writes", strings.Join(t.Writes, ", "),
+			"runs on", groupText(t.Direct),
 			"schedule", schedule(t.TaskSpec),
 			"zone", zoneText(t),
 			"not while", strings.Join(t.NotWhile, "; "),

@@ -14,7 +14,7 @@ import (
 )
 
 // A direct run is one more writer in a shared folder, so the watcher publishes its changes like anyone's. The run only waits for that
-// before it ends. It does not ask who made a change.
+// before it ends. It does not ask who made a change. Only its deletions are delayed; see watch_order.go.
 
 // maxNamed limits the files that a run's output names for one library and reason.
 const maxNamed = 200

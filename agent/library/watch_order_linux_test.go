@@ -45,7 +45,6 @@ func watchOrders(b *machine, ledger func(text string)) {
 }
 
 func TestDeletionDoesNotOvertakeTheResultOfADirectRun(t *testing.T) {
-	testtier.Cluster(t, "takes more than a second")
 	for name, test := range map[string]struct{ keepsOpen, archives, renames, hasNeighbor bool }{
 		"a result that keeps changing":       {},
 		"an open result":                     {keepsOpen: true},
@@ -54,6 +53,10 @@ func TestDeletionDoesNotOvertakeTheResultOfADirectRun(t *testing.T) {
 		"an earlier run that ends meanwhile": {hasNeighbor: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "an open result" {
+				testtier.Cluster(t, "each case takes about a second")
+			}
+
 			withOrders(t, func(t *testing.T, a, b *machine) {
 				var neighbor *Run
 				if test.hasNeighbor {

@@ -32,7 +32,7 @@ type runWindow struct {
 	closed       time.Time // when a whole scan had found all of the run's changes
 	task         string
 	program      bool // see RunConfig.Program
-	direct       bool // see RunConfig.Direct; nothing is held back for the run
+	direct       bool // see RunConfig.Direct; only deletions wait for the run
 	free         bool // see Run.writesFreely
 	chained      bool // other tasks depend on the run
 	putBack      bool // an operator has undone changes that were made during the run

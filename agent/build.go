@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin"
 	"github.com/ushercluster/usher/agent/admin/console"
 	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/auth/password"
@@ -249,7 +250,7 @@ func (a *Agent) buildAdmin(r *running) {
 		TaskPlaces: func(v fsm.View, t *fsm.Task) []fsm.Place {
 			return scheduler.Places(v, gossip.Peers(), projected.TaskRules(), n.Now(), t)
 		},
-		TaskGroup: func(v fsm.View, t *fsm.Task) *scheduler.Group {
+		TaskGroup: func(v fsm.View, t *fsm.Task) *api.DirectGroup {
 			return scheduler.GroupOf(v, gossip.Peers(), projected.TaskRules(), n.Now(), t)
 		},
 		TaskRules: projected.TaskRules, UsableRules: projected.UsableRules,

@@ -95,7 +95,7 @@ type Config struct {
 	// TaskPlaces returns all nodes or engines where a task could run now.
 	TaskPlaces func(v fsm.View, t *fsm.Task) []fsm.Place
 	// TaskGroup returns the direct programs that run on one node with a task, or nil if it is not such a program.
-	TaskGroup func(v fsm.View, t *fsm.Task) *scheduler.Group
+	TaskGroup func(v fsm.View, t *fsm.Task) *api.DirectGroup
 	// TaskRules returns the function that evaluates the rules for running tasks, or nil if there are no such rules.
 	TaskRules func() scheduler.BlockingRule
 	// UsableRules returns the names of the rules for opening documents that allow an engine of one of the nodes.

@@ -123,7 +123,7 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 		TaskRules:           func() scheduler.BlockingRule { return nil },
 		UsableRules:         func(fsm.View, []*fsm.Node) []string { return nil },
 		TaskPlaces:          func(fsm.View, *fsm.Task) []fsm.Place { return nil },
-		TaskGroup:           func(fsm.View, *fsm.Task) *scheduler.Group { return nil },
+		TaskGroup:           func(fsm.View, *fsm.Task) *api.DirectGroup { return nil },
 		Output:              func(uint64, int64) (api.OutputPage, error) { return api.OutputPage{}, fs.ErrNotExist },
 		DescribeSession:     func(*api.Session) {},
 		Engines:             func() []*engine.Engine { return nil },

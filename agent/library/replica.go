@@ -400,8 +400,8 @@ func (r *replica) unregistered(err error) error {
 	}
 
 	// The folder is another node's. If it stayed on record, an empty one in its place would be taken for an unmounted disk.
-	forgetErr := r.libs.remember(r.id, folder.Disk{})
-	return errors.Join(fmt.Errorf("%w; if this machine is a clone and the folder is its own copy, delete the folder", err), forgetErr)
+	err = fmt.Errorf("%w; if this machine is a clone and the folder is its own copy, delete the folder", err)
+	return errors.Join(err, r.libs.remember(r.id, folder.Disk{}))
 }
 
 // sendReport proposes a report. After a failure it returns the same error for retryEvery, because a proposal may wake the

@@ -95,6 +95,7 @@ func TestDeletionDoesNotOvertakeTheResultOfADirectRun(t *testing.T) {
 						}()
 					}
 					watchOrders(b, ledger)
+					a.wantReport("")
 				}
 
 				if !test.keepsOpen && a.c.published("in") == orders {

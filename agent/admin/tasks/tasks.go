@@ -29,7 +29,7 @@ type Deps struct {
 	NextDue      func(task fsm.Task, after time.Time, n int) []time.Time
 	WaitReason   func(v fsm.View, t *fsm.Task, o *fsm.Occurrence) string
 	TaskPlaces   func(v fsm.View, t *fsm.Task) []fsm.Place
-	TaskGroup    func(v fsm.View, t *fsm.Task) *scheduler.Group
+	TaskGroup    func(v fsm.View, t *fsm.Task) *api.DirectGroup
 	Output       func(fence uint64, from int64) (api.OutputPage, error)
 	Seal         func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
 	Files        logarchive.Opener
@@ -159,23 +159,10 @@ func (h *handlers) taskIn(c *rest.Call, v fsm.View) (api.Task, error) {
 	failures := failuresIn(v)
 	out := h.taskOf(c, v, row, next, failures)
 	out.Waits = h.WaitReason(v, row, nil)
-	out.Direct = directGroupOf(v, h.TaskGroup(v, row))
+	out.Direct = h.TaskGroup(v, row)
 	addRuns(v, &out, runs)
 	addChain(c, v, row, &out, failures)
 	return out, nil
-}
-
-// directGroupOf converts a group, which may be nil.
-func directGroupOf(v fsm.View, g *scheduler.Group) *api.DirectGroup {
-	if g == nil {
-		return nil
-	}
-
-	out := &api.DirectGroup{Others: g.Others}
-	if n := v.Node(g.Node); n != nil {
-		out.Node = &api.Ref{ID: n.ID, Name: n.Name}
-	}
-	return out
 }
 
 func (h *handlers) putTask(c *rest.Call, in api.TaskSpec) (api.Task, error) {

@@ -13,8 +13,6 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/ushercluster/usher/agent/base/hint"
 )
 
 // On Unix, an open file never keeps another program from using it, and permissions come from the library's directory.
@@ -39,7 +37,7 @@ func isOwnedByAgent(info os.FileInfo) bool {
 // AccessAdvice says how to let the agent use a file or directory whose mode excludes it, as the modes that cp -r and mktemp set do, or
 // whose group does, as after sudo rsync -a.
 func (f *Folder) AccessAdvice(name string) string {
-	return fmt.Sprintf("give the library's group access with chgrp -R %s %q && chmod -R g+rwX %[2]q",
+	return fmt.Sprintf("give the library's group access with chgrp -R %q %q && chmod -R g+rwX %[2]q",
 		f.group(), filepath.Join(f.cfg.Dir, onDisk(name)))
 }
 
@@ -55,7 +53,7 @@ func (f *Folder) group() string {
 	}
 
 	if g, err := user.LookupGroupId(strconv.Itoa(id)); err == nil {
-		return hint.POSIX().Quote(g.Name)
+		return g.Name
 	}
 	return strconv.Itoa(id)
 }

@@ -91,7 +91,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		TaskRules:       func() scheduler.BlockingRule { return nil },
 		UsableRules:     func(fsm.View, []*fsm.Node) []string { return nil },
 		TaskPlaces:      func(fsm.View, *fsm.Task) []fsm.Place { return nil },
-		TaskGroup:       func(fsm.View, *fsm.Task) *scheduler.Group { return nil },
+		TaskGroup:       func(fsm.View, *fsm.Task) *api.DirectGroup { return nil },
 		HostProblems:    func(fsm.View, *fsm.Application) []string { return nil },
 		Output:          func(uint64, int64) (api.OutputPage, error) { return api.OutputPage{}, os.ErrNotExist },
 		Accesses:        func(audit.Query) (audit.Found, error) { return audit.Found{}, nil },

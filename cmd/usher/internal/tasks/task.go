@@ -300,11 +300,7 @@ func groupText(g *api.DirectGroup) string {
 		return ""
 	}
 
-	node := "any eligible node"
-	if g.Node != nil {
-		node = g.Node.Name
-	}
-
+	node := cmp.Or(g.Node, &api.Ref{Name: "any eligible node"}).Name
 	if g.Others == 0 {
 		return node
 	}

@@ -95,7 +95,9 @@ func TestDeletionDoesNotOvertakeTheResultOfADirectRun(t *testing.T) {
 						}()
 					}
 					watchOrders(b, ledger)
-					a.wantReport("")
+					if test.archives { // Neither half of a rename that waits raises a warning.
+						a.wantReport("")
+					}
 				}
 
 				if !test.keepsOpen && a.c.published("in") == orders {

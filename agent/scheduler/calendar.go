@@ -73,6 +73,8 @@ type cachedSchedule struct {
 	err      error
 	key      scheduleKey
 	last     [2]cachedDue // the two most recent lookups, newest first
+
+	direct, knowsDirect bool // see isDirect
 }
 
 type cachedDue struct {
@@ -104,6 +106,17 @@ func (c scheduleCache) parsed(t *fsm.Task) *cachedSchedule {
 		c.tasks[t.Name] = p
 	}
 	return p
+}
+
+// isDirect is like View.IsDirect. A round may ask for each of thousands of waiting tasks, and a lookup in the state would double its cost.
+// The cache is valid because a change of the task's writes modifies the task.
+func (c scheduleCache) isDirect(v fsm.View, t *fsm.Task) bool {
+	p := c.parsed(t)
+	if !p.knowsDirect {
+		p.direct = v.IsDirect(t.Name)
+		p.knowsDirect = true
+	}
+	return p.direct
 }
 
 func (p *cachedSchedule) due(after time.Time) (time.Time, error) {

@@ -71,7 +71,7 @@ func TestPlanPrefersNodesWithTheWritableLibrariesForADirectTask(t *testing.T) {
 	// Node a would be chosen otherwise.
 	round := func(direct bool, nodes ...peer.ID) *roundBuilder {
 		s := roundAt(10).task("t", 0).files(nil)
-		s.in.Files.Direct = func(string) bool { return direct }
+		s.in.Files.Direct = func(*fsm.Task) bool { return direct }
 		for _, node := range nodes {
 			s.in.Files.Writable = append(s.in.Files.Writable, libraryReplicas{Carriers: []*fsm.Carrier{{Node: node}}})
 		}

@@ -150,8 +150,11 @@ func applicationSafeguards() []safeguard {
 		console: shows(opened("certificates/wiki.internal/delete"), "Browsers refuse its hosts"),
 		file:    notFiled,
 	}, {
-		name: "an added certificate drops a host, or lacks its chain", command: byAPI,
-		console: because("the API refuses a dropped host; the console does not show the API's warning about the chain yet"), file: notFiled,
+		name: "an added certificate drops a host, or lacks its chain", from: "console.addCertificate",
+		command: byAPI, console: byAPI, file: notFiled,
+	}, {
+		name: "an added certificate replaces automatic ones", from: "cluster.confirmDisplaced console.checkDisplaced",
+		command: ownGuard, console: ownGuard, file: notFiled,
 	}}
 }
 
@@ -424,9 +427,15 @@ func fileSafeguards() []safeguard {
 		command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name:    "a deployment serves all files, replaces another author's app, or has doubtful files",
-		from:    "apps.deploy apps.describe apps.confirmReplacement apps.confirmNewData apps.setUp apps.printResult apps.warn console.uploadApp",
+		from:    "apps.deploy apps.describe apps.confirmReplacement apps.setUp apps.printResult apps.warn console.uploadApp",
 		command: ownGuard, file: notFiled,
-		console: because("it uploads only to an app whose page is open, and refuses a folder without a program; it lacks the other warnings yet"),
+		console: because("it uploads only to an app whose page is open, which names its author, and refuses a folder without a program"),
+	}, {
+		name: "a deployment loses the files that an app has saved", from: "apps.confirmNewData console.checkSavedFiles",
+		command: ownGuard, console: ownGuard, file: notFiled,
+	}, {
+		name: "an app's open pages keep a secret that is changed or removed", from: "tasks.noteOpenPages",
+		command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a rollback or a change of files discards an app's data or output", from: "apps.rollback files.ConfirmDiscard",
 		command: ownGuard, console: because("the API refuses it, and the console cannot consent"), file: notFiled,

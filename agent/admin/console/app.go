@@ -283,7 +283,7 @@ func uploadAppDialog(v *request) (*dialog, error) {
 			v.T("The content of the zip file replaces all files of the app. If it does not start, the previous version keeps serving."),
 		},
 		Fields: []field{{
-			Name: "zip", Label: v.T("Zip file"), Kind: "file", Required: true,
+			Name: "zip", Label: v.T("Zip file"), Kind: "file", Required: true, Reselect: true,
 			Help: v.T("At most %s, with %s files and %s unpacked. For a larger app, use the command below.", v.Size(maxForm),
 				v.Number(maxZipFiles), v.Size(maxZipBytes)),
 		}},
@@ -304,6 +304,12 @@ func uploadApp(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, &fieldError{"zip", sentence(err.Error())}
 	}
+
+	warning, err := v.checkSavedFiles(a, folder, form)
+	if err != nil {
+		return nil, err
+	}
+
 	for i := range content {
 		f, err := folder.Open(content[i].Path)
 		if err != nil {
@@ -331,7 +337,12 @@ func uploadApp(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	return v.startApp(a.Name, done.At)
+
+	page, err := v.startApp(a.Name, done.At)
+	if err == nil && warning != "" {
+		return v.warned(v.T("App deployed"), at("apps", a.Name), warning), nil
+	}
+	return page, err
 }
 
 // recordOf returns the content of apps.RecordFile for an upload, or nil. It fails if the app certainly cannot run.

@@ -49,8 +49,8 @@ func certificateDialog(v *request) (*dialog, error) {
 	return &dialog{
 		Title: v.T("Add certificate"), Text: []string{v.T("The key is stored encrypted and is never shown.")},
 		Fields: []field{
-			{Name: "certificate", Label: v.T("Certificate (PEM or PFX)"), Kind: "file", Required: true, Secret: true},
-			{Name: "private", Label: v.T("Private key, if it is a separate file"), Kind: "file", Secret: true},
+			{Name: "certificate", Label: v.T("Certificate (PEM or PFX)"), Kind: "file", Required: true, Reselect: true},
+			{Name: "private", Label: v.T("Private key, if it is a separate file"), Kind: "file", Reselect: true},
 			{Name: "password", Label: v.T("Password of the PFX file"), Kind: "password"},
 		},
 		Command: command("usher", "cluster", "certificate", "add", "FILE", "KEY-FILE"), Do: v.T("Save"), Back: at("applications"),
@@ -72,9 +72,6 @@ func addCertificate(v *request, form url.Values) (*pageModel, error) {
 	}
 	return redirectTo(at("applications")), err
 }
-
-// codeDisplaces marks the problem of checkDisplaced, to which the user may consent.
-const codeDisplaces api.Code = "displaces_certificates"
 
 // checkDisplaced returns a problem if a certificate would replace automatic ones.
 func checkDisplaced(v *request, files api.CertificateFiles) error {

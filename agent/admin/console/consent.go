@@ -28,6 +28,10 @@ const (
 	codeNeedsTags api.Code = "needs_tags"
 	// codeLocksOut is the console's own problem for a change after which users may be unable to reach an application.
 	codeLocksOut api.Code = "locks_out"
+	// codeDisplaces is the console's own problem for a certificate that replaces automatic ones.
+	codeDisplaces api.Code = "displaces_certificates"
+	// codeLeavesFiles is the console's own problem for a deployment that starts without the files that the app has saved.
+	codeLeavesFiles api.Code = "leaves_files"
 )
 
 func (v *request) abandonBox(form url.Values) field {
@@ -63,6 +67,7 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 		{api.CodeWidensAccess, widenField, v.T("Make this change although it widens access")},
 		{codeNeedsTags, string(codeNeedsTags), v.T("Change the tags anyway")},
 		{codeDisplaces, string(codeDisplaces), v.T("Replace the automatic certificates")},
+		{codeLeavesFiles, string(codeLeavesFiles), v.T("Deploy without these files")},
 		{codeLocksOut, string(codeLocksOut), v.T("Make this change although it can lock users out")},
 		{api.CodeEndsPages, string(api.CodeEndsPages), v.T("Make this change although it ends open pages")},
 	} {
@@ -82,7 +87,7 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 	}
 
 	for i, f := range q.Fields {
-		if f.Kind == "file" && !f.Secret && len(q.Consents) > 0 { // keep the upload, or the user would have to select the file again
+		if f.Kind == "file" && !f.Reselect && len(q.Consents) > 0 { // keep the upload, or the user would have to select the file again
 			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}
 		}
 	}

@@ -49,7 +49,7 @@ type field struct {
 	Offer              offer // the names that a text field suggests
 	Many               bool  // the field takes several files, or several names separated by commas
 	Code, Required     bool
-	Secret             bool   // the file must never be written into a page
+	Reselect           bool   // the file is secret or binary, so no page may keep it for a second submission
 	Rows               int    // height of a text area; 0 means 6
 	Invalid            string // validation error
 	Contested          bool   // the user edited Value while another user saved a different one

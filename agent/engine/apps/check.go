@@ -69,16 +69,26 @@ func readSettings(folder fs.FS) ([]byte, error) {
 	return text, err
 }
 
-// KeepsData reports whether the app in a folder has data: true.
-func KeepsData(folder fs.FS) bool {
-	s, err := settingsIn(folder)
-	return err == nil && s.keepsData()
-}
+// WrittenFate says what a deployment means for the files that an app has saved beside its code.
+type WrittenFate int
 
-// DeclaresData reports whether the app in a folder has the key data, with either value.
-func DeclaresData(folder fs.FS) bool {
+// The results of FateOfWritten.
+const (
+	WrittenLost       WrittenFate = iota // the app does not say whether it has data, and goes on losing them
+	WrittenIgnored                       // it says that they are no data
+	WrittenLeftBehind                    // it has data, whose folder does not get them
+)
+
+// FateOfWritten returns the fate of an app's saved files if the app in a folder is deployed.
+func FateOfWritten(folder fs.FS) WrittenFate {
 	s, err := settingsIn(folder)
-	return err == nil && s.Data != nil
+	switch {
+	case err != nil || s.Data == nil:
+		return WrittenLost
+	case s.keepsData():
+		return WrittenLeftBehind
+	}
+	return WrittenIgnored
 }
 
 func settingsIn(folder fs.FS) (s settings, _ error) {

@@ -69,9 +69,8 @@ func confirmReplacement(c *command.Call, all []api.App, name string) error {
 // Without that key, it warns that the files are discarded, because an author's token may not read the cluster's warnings.
 func confirmNewData(c *command.Call, all []api.App, dir, name string) error {
 	i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name })
-	keeps := engine.KeepsData(os.DirFS(dir))
-	declines := !keeps && engine.DeclaresData(os.DirFS(dir))
-	if i < 0 || declines {
+	fate := engine.FateOfWritten(os.DirFS(dir))
+	if i < 0 || fate == engine.WrittenIgnored {
 		return nil
 	}
 
@@ -79,11 +78,11 @@ func confirmNewData(c *command.Call, all []api.App, dir, name string) error {
 		return c.API.TryApp(ctx, name, api.TrialSpec{Revision: all[i].Deployments[0].Revision}) // Without an ID, this starts nothing.
 	})
 	hasWritten := slices.ContainsFunc(trials.Items, func(t api.Trial) bool { return len(t.Written) > 0 })
-	if !keeps && hasWritten {
+	if fate == engine.WrittenLost && hasWritten {
 		warn(c, name+" has saved files beside its code, which it loses whenever it stops; "+
 			`to keep them, add "data: true" to usher-app.yaml, or else "data: false"`)
 	}
-	if !keeps {
+	if fate == engine.WrittenLost {
 		return nil // An error has only cost the warning.
 	}
 	if err != nil || !hasWritten {

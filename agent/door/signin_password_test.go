@@ -473,3 +473,20 @@ func TestTabsShareOnePasswordForm(t *testing.T) {
 		}
 	})
 }
+
+func TestSecondUsersPasswordInAnotherTabDoesNotOpenTheFirstUsersAccount(t *testing.T) {
+	passwordBubble(t, func(s *signInCluster, _ *fakeAccounts) {
+		b, door := s.browser(), s.nodes[0]
+		first, second := s.formAt(b, door, "/doc/1"), s.formAt(b, door, "/doc/2")
+		b.send(door, first, "ada", "ada's secret", "Sec-Fetch-Site", "same-origin")
+
+		if got := b.send(door, second, "ada", "ada's secret", "Sec-Fetch-Site", "same-origin").header.Get("Location"); got != signInURL+"/doc/2" {
+			t.Errorf("the same user's second form leads to %q, want its page", got)
+		}
+
+		next := b.send(door, second, "ben", "ben's secret", "Sec-Fetch-Site", "same-origin").header.Get("Location")
+		if a := b.get(door, strings.TrimPrefix(next, signInURL), "Accept", "text/html"); !strings.Contains(a.body, `type="password"`) {
+			t.Errorf("another user's form leads to %q with status %d, want a new password form", next, a.status)
+		}
+	})
+}

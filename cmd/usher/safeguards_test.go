@@ -519,10 +519,17 @@ func functionsWith(t *testing.T, pattern, expression string) (names []string) {
 	return names
 }
 
+// inUTF16 converts ASCII text as Windows PowerShell does.
+func inUTF16(text string) string {
+	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
+}
+
 // TestSafeguardsLetIntendedChangesThrough covers the users who would be worse off if a safeguard were too broad.
 func TestSafeguardsLetIntendedChangesThrough(t *testing.T) {
 	testtier.Cluster(t, "starts a cluster for each case")
 	const silent = "no: warning"
+	const closing = "settings: {door.allow_networks: 192.0.2.0/24}"
+	saveKey := func(s *adminSite) string { return written("key", s.Recovery.Reveal())(s) }
 	storedList := append(slices.Clip(withGrant), mustRun("grant add hr --application wiki --path /hr/* --to group:hr"),
 		mustRun(`grant set hr --path "/hr/*, /pay/*" --yes`))
 	defaultHTTPS := []siteAction{mustRun("setting set door.https true")}
@@ -549,6 +556,13 @@ func TestSafeguardsLetIntendedChangesThrough(t *testing.T) {
 		"the console changes what ends no page": {[]siteAction{openPage}, shows(submitted("settings/log.level/set", "value=debug"), saysDone)},
 		"a stored list gets other users":        {storedList, shows(script("grant set hr --to group:board"), succeeded)},
 		"a stored list is removed":              {storedList, shows(script("grant remove hr --yes"), succeeded)},
+		"a snapshot restores a list": {
+			append(slices.Clip(storedList), saveKey, mustRun("snapshot save $DIR/snapshot"), mustRun("grant remove hr --yes")),
+			shows(script("snapshot restore $DIR/snapshot --over --only grants --recovery-key-file $DIR/key --yes --widen"), "grants/hr", succeeded),
+		},
+		"the console asks again for a file in UTF-16": {
+			[]siteAction{openPage}, shows(submitted("import-settings", "file="+inUTF16(closing)), mayEnd, `type="file"`),
+		},
 		"a file keeps a stored list": {
 			storedList, shows(applied(`grants: {hr: {application: wiki, path: "/hr/*, /pay/*", reach: path, to: ["group:board"]}}`), succeeded),
 		},

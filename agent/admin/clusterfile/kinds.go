@@ -289,7 +289,8 @@ func grantOf(_ fsm.View, g *fsm.Grant) any {
 }
 
 func putGrant(p *planner, name string, in api.GrantSpec) error {
-	if err := access.CheckNewGrant(p.before, name, in); err != nil {
+	// Only the restore of a snapshot sets KeepSecrets. Its grants are not new, and no one could correct them in the file.
+	if err := access.CheckNewGrant(p.before, name, in); err != nil && !p.in.KeepSecrets {
 		return err
 	}
 

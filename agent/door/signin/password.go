@@ -60,11 +60,7 @@ func (x *flow) passwordForm() {
 
 	slot, l := x.loginOf(st)
 	if l == nil { // the login belongs to another browser, was already used, or has expired
-		// Tabs that open together overwrite each other's cookie. This one joins the login that is left, and has lost no attempt.
-		if _, shared := x.sharedLogin(); shared != nil && x.HTTP.Method != http.MethodPost {
-			st.tries--
-		}
-		x.beginAgain(st)
+		x.replaceForm(st)
 		return
 	}
 	switch x.HTTP.Method {
@@ -89,6 +85,30 @@ func (x *flow) passwordForm() {
 	default:
 		x.refuse(page.MethodNotAllowed)
 	}
+}
+
+// replaceForm handles a password form whose login is gone.
+func (x *flow) replaceForm(st *loginState) {
+	isSubmitted := x.HTTP.Method == http.MethodPost
+
+	// Tabs that open together overwrite each other's cookie. This one joins the login that is left, and has lost no attempt.
+	if _, shared := x.sharedLogin(); shared != nil && !isSubmitted {
+		st.tries--
+	}
+
+	// Another tab has signed in. On a shared computer, that may have been someone else, under whose name this user must not work.
+	if k, _ := x.Current(); k != nil && isSubmitted {
+		form, ok := x.ReadForm(maxForm)
+		if !ok {
+			return
+		}
+		if strings.TrimSpace(form.Get("username")) != k.Pass.Name {
+			x.tryAgain(st)
+			return
+		}
+	}
+
+	x.beginAgain(st)
 }
 
 func (x *flow) showForm(status int, st *loginState, user, why string) {

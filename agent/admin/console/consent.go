@@ -89,7 +89,7 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 
 	for i, f := range q.Fields {
 		mayKeep := !f.Reselect && utf8.ValidString(form.Get(f.Name)) // A hidden field would corrupt UTF-16.
-		if f.Kind == "file" && mayKeep && len(q.Consents) > 0 { // keep the upload, or the user would have to select the file again
+		if f.Kind == "file" && mayKeep && len(q.Consents) > 0 {      // keep the upload, or the user would have to select the file again
 			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}
 		}
 	}

@@ -119,7 +119,11 @@ func (x *exchange) relocate(
 	case x.resumes():
 		return b, x.refuseResume(b.Engine, why)
 	case b.Keyed(): // another door may have placed the key already
-		return x.relocateKey(ctx, b, why, tried)
+		to, pr := x.findKey(ctx, b.Key, x.search(tried))
+		if pr == nil && why == session.RefusedHung && b.IsOpen() { // For the other reasons, the owner reports that it has dropped the session.
+			x.d.recordMove(session.Ending{Party: *x.party(), What: session.EndedByMove, Why: why.Ending()}, to.Engine, why.Cause())
+		}
+		return to, pr
 	case b.Trace.Returns(): // the former engine had no reservation, and other requests may have been sent there too
 		return x.reopen(ctx, b, tried)
 	// Place these sessions without recording a move, because no other request needs to be redirected: a new session has no cookie yet, and
@@ -144,17 +148,4 @@ func (x *exchange) relocate(
 		}
 		return to, pr
 	})
-}
-
-// relocateKey is relocate for the session of a client key.
-func (x *exchange) relocateKey(
-	ctx context.Context, b balancer.Binding, why session.Refusal, tried []peer.EngineID,
-) (balancer.Binding, *page.Problem) {
-	to, pr := x.findKey(ctx, b.Key, x.search(tried))
-
-	// For the other reasons, the owner reports that it has dropped the session.
-	if pr == nil && why == session.RefusedHung && b.IsOpen() {
-		x.d.recordMove(session.Ending{Party: *x.party(), What: session.EndedByMove, Why: why.Ending()}, to.Engine, why.Cause())
-	}
-	return to, pr
 }

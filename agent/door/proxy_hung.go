@@ -17,6 +17,7 @@ func (d *Door) checkResponses() {
 		if !e.CheckResponses(d.cfg.Now()) {
 			continue
 		}
+
 		if _, isWaiting := d.asking.LoadOrStore(e, nil); isWaiting {
 			continue
 		}

@@ -67,15 +67,20 @@ func (h *handlers) addCertificate(c *rest.Call, in api.CertificateFiles) (none a
 		return none, err
 	}
 
-	displaced := doorcerts.Displaced(doorcerts.PlanOf(v).DescribeAll(c.Now()), leaf.Hosts, c.Now())
+	var before []api.DoorCertificate
+	plan := doorcerts.PlanOf(v)
+	for _, row := range plan.Rows {
+		before = append(before, plan.Describe(row, c.Now()))
+	}
+
 	out, err := changeCertificate(c, cmd.Name, cmd)
 	if lacks {
 		out.Warnings = []string{"the file has no intermediate certificate, so clients refuse it unless they trust " + leaf.Issuer +
 			" directly; if that is not a root, add the full chain"}
 	}
-	if len(displaced) > 0 {
-		undo := "; to undo that, run usher cluster certificate remove " + cmd.Name
-		out.Warnings = append(out.Warnings, doorcerts.DescribeDisplaced(displaced, leaf.Issuer)+undo)
+	if hosts, issuer := doorcerts.Displaced(before, in, c.Now()); hosts != "" {
+		const text = doorcerts.DisplacedText + "; to undo that, run usher cluster certificate remove %s"
+		out.Warnings = append(out.Warnings, fmt.Sprintf(text, hosts, issuer, cmd.Name))
 	}
 	return out, err
 }

@@ -60,10 +60,8 @@ func certificateDialog(v *request) (*dialog, error) {
 func addCertificate(v *request, form url.Values) (*pageModel, error) {
 	key := cmp.Or(form.Get("private"), form.Get("password"))
 	files := api.CertificateFiles{Certificate: []byte(form.Get("certificate")), Key: []byte(key)}
-	if form.Get(string(codeDisplaces)) == "" {
-		if err := checkDisplaced(v, files); err != nil {
-			return nil, err
-		}
+	if err := checkDisplaced(v, files, form); err != nil {
+		return nil, err
 	}
 
 	added, err := v.api.AddCertificate(v.ctx(), files)
@@ -73,23 +71,16 @@ func addCertificate(v *request, form url.Values) (*pageModel, error) {
 	return redirectTo(at("applications")), err
 }
 
-// checkDisplaced returns a problem if a certificate would replace automatic ones.
-func checkDisplaced(v *request, files api.CertificateFiles) error {
-	leaf, _, invalid := doorcerts.Parse(files.Certificate, files.Key, v.Now)
-	if invalid != nil {
-		return nil //nolint:nilerr // The API explains what is wrong with the files.
-	}
-
+// checkDisplaced returns a problem if a certificate would replace automatic ones, unless the user has agreed.
+func checkDisplaced(v *request, files api.CertificateFiles, form url.Values) error {
 	all, err := api.All(v.ctx(), v.api.Certificates)
-	displaced := doorcerts.Displaced(all.Items, leaf.Hosts, v.Now)
-	if err != nil || len(displaced) == 0 {
+	hosts, issuer := doorcerts.Displaced(all.Items, files, v.Now)
+	if hosts == "" || form.Get(string(codeDisplaces)) != "" {
 		return err
 	}
-	return &api.Problem{
-		Status: http.StatusConflict, Code: codeDisplaces,
-		Detail: v.T("This replaces the automatic certificates of %s, so their users must trust %s. To continue, select the files again.",
-			strings.Join(displaced, ", "), leaf.Issuer),
-	}
+
+	text := v.T("This replaces the automatic certificates of %s, so their users must trust %s. To continue, select the files again.", hosts, issuer)
+	return &api.Problem{Status: http.StatusConflict, Code: codeDisplaces, Detail: text}
 }
 
 func renewCertificateDialog(v *request) (*dialog, error) {

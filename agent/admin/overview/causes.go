@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node"
@@ -20,11 +21,7 @@ func (s State) hiddenCauseWarnings(local bool) (out []api.Warning) {
 		return nil
 	}
 
-	self := s.View.Node(s.Self)
-	if self == nil {
-		return nil
-	}
-
+	self := rest.RefOf(s.View, s.Self)
 	open := slices.DeleteFunc(s.View.Alerts(), func(a *fsm.Alert) bool { return a.Ended != 0 })
 	for _, c := range s.Local.Causes {
 		w := causeWarning(c, self.Name)

@@ -225,14 +225,6 @@ func (p Plan) Expiring(c *fsm.Certificate, now time.Time) bool {
 	return certs.Overdue(l.From.Time(), l.Until.Time(), now) && p.inUse(c, now)
 }
 
-// DescribeAll returns all rows as the API shows them.
-func (p Plan) DescribeAll(now time.Time) (all []api.DoorCertificate) {
-	for _, c := range p.Rows {
-		all = append(all, p.Describe(c, now))
-	}
-	return all
-}
-
 // Describe returns c as the API shows it.
 func (p Plan) Describe(c *fsm.Certificate, now time.Time) api.DoorCertificate {
 	out := api.DoorCertificate{

@@ -99,20 +99,15 @@ func certificateAdd(c *command.Call) (err error) {
 
 // confirmDisplaced asks before a certificate replaces automatic ones. A script is not asked, and gets the API's warning.
 func confirmDisplaced(c *command.Call, in api.CertificateFiles) error {
-	leaf, _, invalid := doorcerts.Parse(in.Certificate, in.Key, c.Now())
-	if invalid != nil || !c.Terminal.In {
-		return nil //nolint:nilerr // The API explains what is wrong with the files.
+	if !c.Terminal.In {
+		return nil
 	}
 
 	all, err := command.ListAll(c, c.API.Certificates)
-	if err != nil {
-		return err
+	if hosts, issuer := doorcerts.Displaced(all.Items, in, c.Now()); hosts != "" {
+		return c.Confirm(doorcerts.DisplacedText+". Continue", hosts, issuer)
 	}
-	displaced := doorcerts.Displaced(all.Items, leaf.Hosts, c.Now())
-	if len(displaced) == 0 {
-		return nil
-	}
-	return c.Confirm("%s. Continue", doorcerts.DescribeDisplaced(displaced, leaf.Issuer))
+	return err
 }
 
 func certificatePrint(c *command.Call, x api.DoorCertificate) error {

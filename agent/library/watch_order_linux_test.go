@@ -167,3 +167,27 @@ func TestDeletionWaitsOnlyAsLongAsADirectRunNeedsIt(t *testing.T) {
 		})
 	}
 }
+
+func TestQuickRunDoesNotWaitForTheEarlierDeletionsOfALongOne(t *testing.T) {
+	withOrders(t, func(t *testing.T, a, b *machine) {
+		long := a.beginDirect()
+		defer long.Close(false)
+		dump := a.openForWriting("booked")
+		_, err := dump.WriteString(a.file("in/0"))
+		testkit.OK(t, err)
+		a.unlink("in/0")
+		sleepAndSettle(15 * time.Second)
+
+		quick := a.beginProgramOf("other", RunConfig{Direct: true})
+		a.write("report", "today")
+		began := time.Now()
+		_, err = a.endProgram(quick, true, true)
+		if took := time.Since(began); err != nil || took > stableDeleted {
+			t.Errorf("the quick run ended after %s with %v, want success within %s", took, err, stableDeleted)
+		}
+
+		sleepAndSettle(2 * maxOrderWait)
+		b.wantEachOrder("after the quick run")
+		wantText(t, "the quick run's file", b.file("report"), "today")
+	})
+}

@@ -128,7 +128,7 @@ func (w *watcher) markRuns(whole, now time.Time) {
 		// Each scan decides again whether a change waits.
 		s.reserved = r.isReserved(path)
 		s.held = false
-		s.foreign = false
+		s.foreign = s.Gone && s.isOfWorkingRun(r.changes.windows)
 
 		// The mark outlasts the run, whose window is removed when it ends.
 		for _, run := range r.changes.windows {

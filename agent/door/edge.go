@@ -47,10 +47,10 @@ func (d *Door) leaveEdges() {
 func (r *request) bodyIdle() time.Duration {
 	// An owner does not know how the user has reached the other door, which enforces the exact limit.
 	mayPassEdge := r.conn.edge || r.conn.agent != "" && r.set.Published
-	if idle := r.set.Traffic.BodyIdle; !mayPassEdge || idle == 0 {
-		return idle
+	if mayPassEdge && r.set.Traffic.OutlastsOutages {
+		return edge.Patience
 	}
-	return max(r.set.Traffic.BodyIdle, edge.Patience)
+	return r.set.Traffic.BodyIdle
 }
 
 // reaches reports whether the request's connection may be used for an application.

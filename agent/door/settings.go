@@ -125,11 +125,13 @@ type SessionSettings struct {
 
 // TrafficSettings hold the limits and timeouts of proxied traffic.
 type TrafficSettings struct {
-	HeadTimeout  time.Duration // how long an engine may neither read the request nor begin its response
-	AnswerIdle   time.Duration // how long an engine may pause during its response; 0 for no limit
-	BodyIdle     time.Duration // how long a client may neither send its body nor read the response
-	KeepAlive    time.Duration // idle timeout of a user's connection; see request.keepAlive
-	MaxBodyBytes int64         // maximum request body size; 0 for no limit
+	HeadTimeout time.Duration // how long an engine may neither read the request nor begin its response
+	AnswerIdle  time.Duration // how long an engine may pause during its response; 0 for no limit
+	BodyIdle    time.Duration // how long a client may neither send its body nor read the response
+	// OutlastsOutages replaces BodyIdle with edge.Patience for the clients behind an edge.
+	OutlastsOutages bool
+	KeepAlive       time.Duration // idle timeout of a user's connection; see request.keepAlive
+	MaxBodyBytes    int64         // maximum request body size; 0 for no limit
 	// MaxConnections and MaxConnectionsPerAddress limit user connections per door. With 0, only the file descriptor limit applies.
 	MaxConnections           int
 	MaxConnectionsPerAddress int

@@ -297,3 +297,14 @@ func TestWebSocketsExtendOnlyTheDefaultLifetimeOfSessionsWithoutSeats(t *testing
 		}
 	}
 }
+
+// A stalled client blocks a server with one thread, so its operator must be able to shorten the time.
+func TestOnlyTheDefaultBodyTimeoutGrowsBehindAnEdge(t *testing.T) {
+	for want, commands := range map[bool][]fsm.Command{true: nil, false: {&fsm.SetSetting{Key: "door.body_idle_timeout", Value: "10s"}}} {
+		set, err := testProjection().allSettings(viewWith(t, commands...))
+		testkit.OK(t, err)
+		if got := set.Traffic.OutlastsOutages; got != want {
+			t.Errorf("after %v, OutlastsOutages is %t, want %t", commands, got, want)
+		}
+	}
+}

@@ -146,6 +146,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 			HeadTimeout:              fsm.DoorHeadTimeout.In(v),
 			AnswerIdle:               fsm.DoorAnswerIdleTimeout.In(v),
 			BodyIdle:                 fsm.DoorBodyIdleTimeout.In(v),
+			OutlastsOutages:          !isSet(v, a, string(fsm.DoorBodyIdleTimeout)),
 			KeepAlive:                fsm.DoorKeepAliveTimeout.In(v),
 			MaxBodyBytes:             fsm.DoorMaxBodyBytes.In(v),
 			MaxConnections:           int(fsm.DoorMaxConnections.In(v)),
@@ -561,11 +562,16 @@ func checkLicenseSetting(key, canon string) error {
 // in that connection, so only an operator's own limit or the need to free a license seat may cut it.
 func socketLife(v fsm.View, a *fsm.Application) time.Duration {
 	const key, month = string(fsm.SessionMaxLife), 720 * time.Hour // the largest value of session.max_life
-	limited := a != nil && a.HasSetting(key) || v.SettingRow(key) != nil
-	if limited || (a == nil || a.Seats) && (v.License() != nil || v.SeatsLimited()) {
+	usesSeats := (a == nil || a.Seats) && (v.License() != nil || v.SeatsLimited())
+	if isSet(v, a, key) || usesSeats {
 		return 0
 	}
 	return month
+}
+
+// isSet reports whether an operator has chosen the value of a setting for an application, which is nil for the default one.
+func isSet(v fsm.View, a *fsm.Application, key string) bool {
+	return a != nil && a.HasSetting(key) || v.SettingRow(key) != nil
 }
 
 // PageLife returns session.Limits.PageLife for an application, which is nil for the default one.

@@ -3,7 +3,9 @@ package apps
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -131,9 +133,9 @@ func (s *Server) withoutHolders(ctx context.Context, v *version, all []*process)
 	defer cancel()
 
 	for _, p := range all {
-		held := s.heldFile(p)
+		held := s.heldFile(p, v)
 		for held != "" && cadence.Sleep(ctx, time.Second) == nil {
-			held = s.heldFile(p)
+			held = s.heldFile(p, v)
 		}
 
 		out := &output{log: &p.app.log, process: p.number}
@@ -148,22 +150,45 @@ func (s *Server) withoutHolders(ctx context.Context, v *version, all []*process)
 	return done
 }
 
-// heldFile returns the name of a file of an earlier output that a process has open, or "".
-func (s *Server) heldFile(p *process) string {
+// heldFile returns the name of a file of an earlier output that a process has open although it differs in v, or "".
+func (s *Server) heldFile(p *process, v *version) string {
 	var pid int
-	s.locked(func() { pid = p.pid })
+	var before *version
+	s.locked(func() { pid, before = p.pid, p.runs() })
 	dir, _ := filepath.EvalSymlinks(p.dir) // The system reports paths without links.
 
 	for _, path := range s.o.system.openFiles(s.ctx, pid) {
-		name, isOwn := strings.CutPrefix(path, dir+"/")
-		top, _, _ := strings.Cut(name, "/")
+		inCopy, isOwn := strings.CutPrefix(strings.TrimSuffix(path, " (deleted)"), dir+"/")
+		top, name, _ := strings.Cut(inCopy, "/")
 		isStaged := strings.HasPrefix(top, OutputDir+"-") && top != filepath.Base(p.live.targets)
-		isFirstTarget := strings.HasPrefix(name, readOnlyDir+"/"+OutputDir+"/")
-		if isOwn && (isStaged || isFirstTarget) {
-			return strings.TrimSuffix(filepath.Base(name), " (deleted)")
+		isEarlier := isOwn && isOutput(name) && (isStaged || top == readOnlyDir)
+
+		// The versions are compared, because the app can plant anything in its copy.
+		if isEarlier && differs(name, before, v) {
+			return name
 		}
 	}
 	return ""
+}
+
+// differs reports whether a file has another content in two versions, or cannot be read in one of them.
+func differs(name string, a, b *version) bool {
+	var sums []string
+	for _, v := range []*version{a, b} {
+		f, err := os.Open(filepath.Join(v.dir, name))
+		if err != nil {
+			return true
+		}
+
+		hash := sha256.New()
+		_, err = io.Copy(hash, f)
+		_ = f.Close()
+		if err != nil {
+			return true
+		}
+		sums = append(sums, string(hash.Sum(nil)))
+	}
+	return sums[0] != sums[1]
 }
 
 // exchangeOutput replaces the output in the copy of a running process with that of v. The app can plant links anywhere in its copy, so

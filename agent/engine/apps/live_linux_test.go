@@ -106,10 +106,26 @@ func TestProcessThatKeepsItsOutputOpenGetsNoNewUsers(t *testing.T) {
 					w.equal("a file that the open page reads again", w.dataOf("u"), "200 "+text)
 				}
 				w.equal("a new user gets another process", !strings.Contains(w.page("new", "/a/"), "in process 1."), tt.holds)
-				w.equal("the log says why", strings.Contains(w.appLog(), "keeps x of an earlier output open"), tt.holds)
+				w.equal("the log says why", strings.Contains(w.appLog(), "keeps output/x of an earlier output open"), tt.holds)
 			})
 		})
 	}
+}
+
+func TestProcessThatKeepsAnUnchangedFileOpenStaysCurrent(t *testing.T) {
+	withOpenPage(t, liveApp, func(w *scriptServer) {
+		file, err := os.Open(filepath.Join(w.firstCopy(), copyDir, "output/x"))
+		testkit.OK(w, err)
+		defer file.Close()
+		w.opened.Store(1, file)
+
+		for run := range 3 {
+			w.refresh(writes("output/x", "first", "output/y", fmt.Sprint(run)))
+			w.wait(10 * time.Second)
+		}
+		w.has(w.page("new", "/a/"), "in process 1.")
+		w.equal("the file that changes", w.get("new", "/a/file?name=output/y"), "200 2")
+	})
 }
 
 func TestLiveOutputFollowsNoLinkOfTheApp(t *testing.T) {

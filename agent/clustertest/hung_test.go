@@ -28,9 +28,14 @@ type hungCluster struct {
 
 // withHungEngines runs a test for shared engines and for engines beside an agent, each with a probe that needs a response and one that does not.
 func withHungEngines(t *testing.T, test func(*hungCluster)) {
+	withProbes(t, []string{"/health", "tcp"}, test)
+}
+
+// withProbes is withHungEngines for only the given probes.
+func withProbes(t *testing.T, probes []string, test func(*hungCluster)) {
 	t.Parallel()
 	for _, kind := range []string{"shared", "local"} {
-		for _, probe := range []string{"/health", "tcp"} {
+		for _, probe := range probes {
 			t.Run(kind+" "+strings.TrimPrefix(probe, "/"), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
@@ -232,10 +237,8 @@ func TestEngineThatRespondsOnAWebSocketKeepsTheUsersOfAllDoors(t *testing.T) {
 }
 
 func TestUsersStayIfAllEnginesHang(t *testing.T) {
-	withHungEngines(t, func(c *hungCluster) {
-		if c.first.probes.Load() == 0 {
-			return // If probes only connect, nothing shows that the idle engine hangs too.
-		}
+	// If probes only connect, nothing shows that the idle engine hangs too.
+	withProbes(t, []string{"/health"}, func(c *hungCluster) {
 		c.first.hangFor(time.Hour)
 		c.second.hangFor(time.Hour)
 		time.Sleep(2 * hangLimit)
@@ -261,10 +264,8 @@ func TestRestartedBrowserLeavesAHungEngine(t *testing.T) {
 }
 
 func TestLeavingLeadsToAHealthyEngineAtOnce(t *testing.T) {
-	withHungEngines(t, func(c *hungCluster) {
-		if c.first.probes.Load() == 0 {
-			return // An engine whose probes only connect counts as healthy.
-		}
+	// An engine whose probes only connect counts as healthy.
+	withProbes(t, []string{"/health"}, func(c *hungCluster) {
 		c.first.hangFor(time.Hour)
 		time.Sleep(15 * time.Second)
 		c.wantPages("before they leave", nil)

@@ -219,7 +219,8 @@ func CutPrefix(path, prefix string) (string, bool) {
 	for _, want := range strings.Split(prefix, "/")[1:] {
 		tail, ok := strings.CutPrefix(rest, "/")
 		segment := tail[:strings.IndexAny(tail+"/", "/?")]
-		if !ok || segment != "*" && !unicode15.EqualFold(segment, want) {
+		matches := segment == "*" || unicode15.EqualFold(segment, want)
+		if !ok || !matches {
 			return path, false
 		}
 		rest = tail[len(segment):]
@@ -404,7 +405,8 @@ func (a *Application) normalize(level uint32) *Error {
 	hosts := make([]string, len(a.Hosts))
 	for i, host := range a.Hosts {
 		name, path, below := strings.Cut(host, "/")
-		if hosts[i] = unicode15.ToLower(name); below {
+		hosts[i] = unicode15.ToLower(name)
+		if below {
 			hosts[i] += "/" + path
 		}
 	}
@@ -464,13 +466,13 @@ func checkHeaders(fields []Pair) *Error {
 	if len(fields) > maxApplicationFields {
 		return refuse(CodeInvalid, "an application changes at most %d headers in each direction", maxApplicationFields)
 	}
+
 	for i, f := range fields {
 		switch {
 		case f.Key == "" || len(f.Key) > MaxNameBytes ||
 			strings.Trim(f.Key, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") != "":
 			return refuse(CodeInvalid, "%q is no name of a header: use letters, digits and '-'", clip(f.Key, 64))
-		case len(f.Value) > maxHeaderBytes || !utf8.ValidString(f.Value) || f.Value != unicode15.TrimSpace(f.Value) ||
-			strings.ContainsFunc(f.Value, func(r rune) bool { return r < ' ' || r == 0x7f }):
+		case len(f.Value) > maxHeaderBytes || !isTrimmedLine(f.Value):
 			return refuse(CodeInvalid, "header %s: the value is one line of at most %d bytes, without spaces around it",
 				f.Key, maxHeaderBytes)
 		case slices.ContainsFunc(fields[:i], func(other Pair) bool { return unicode15.EqualFold(other.Key, f.Key) }):

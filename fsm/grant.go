@@ -175,7 +175,10 @@ func (g *Grant) check() *Error {
 	}
 	for _, to := range g.To {
 		kind, name, _ := strings.Cut(to, ":")
-		if to != ToSignedIn && to != ToAnyone && (kind != "user" && kind != "group" || unicode15.TrimSpace(name) == "" || !line(to)) {
+		isEveryone := to == ToSignedIn || to == ToAnyone
+		hasKind := kind == "user" || kind == "group"
+		isNamed := hasKind && unicode15.TrimSpace(name) != "" && line(to)
+		if !isEveryone && !isNamed {
 			return refuse(CodeInvalid, "grant %s: %q names nobody: write user:NAME, group:NAME, signed-in or anyone", g.Name, clip(to, 64))
 		}
 	}

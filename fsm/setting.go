@@ -105,7 +105,8 @@ func (s Spec) canonical(v string) (string, error) {
 		b, err := strconv.ParseBool(unicode15.ToLower(v))
 		return strconv.FormatBool(b), err
 	case TypeEnum:
-		if v = unicode15.ToLower(v); !slices.Contains(s.Values, v) {
+		v = unicode15.ToLower(v)
+		if !slices.Contains(s.Values, v) {
 			return "", errRange
 		}
 		return v, nil
@@ -178,7 +179,8 @@ func canonicalPicture(v string, limit int64) (string, error) {
 func splitList(v string) []string {
 	var out []string
 	for part := range strings.SplitSeq(v, ",") {
-		if part = unicode15.TrimSpace(part); part != "" {
+		part = unicode15.TrimSpace(part)
+		if part != "" {
 			out = append(out, part)
 		}
 	}

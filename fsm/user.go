@@ -113,11 +113,14 @@ func (c *PutUser) apply(t *tx) *Error {
 	return nil
 }
 
+// isTrimmedLine reports whether s is UTF-8, has no ASCII control character, and neither begins nor ends with white space.
+func isTrimmedLine(s string) bool {
+	hasControl := strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f })
+	return utf8.ValidString(s) && !hasControl && unicode15.TrimSpace(s) == s
+}
+
 func (u *User) check() *Error {
-	line := func(s string, most int) bool {
-		return s != "" && len(s) <= most && utf8.ValidString(s) && unicode15.TrimSpace(s) == s &&
-			!strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f })
-	}
+	line := func(s string, most int) bool { return s != "" && len(s) <= most && isTrimmedLine(s) }
 	switch {
 	case !line(u.Name, maxUserBytes):
 		return refuse(CodeInvalid, "the name of a user is one line of 1 to %d bytes", maxUserBytes)

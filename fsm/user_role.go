@@ -70,6 +70,8 @@ func (v View) isEntryByName(entry, user string) bool {
 	if p := v.Provider(provider); p != nil && p.Kind != ProviderLocal && p.Kind != ProviderLDAP {
 		return false
 	}
+
 	name, byName := strings.CutPrefix(strings.TrimPrefix(holderOf(entry), provider+"/"), ToUser)
-	return byName && (name == user || UserIgnoreCase.In(v) && unicode15.ToLower(name) == user)
+	isUser := name == user || UserIgnoreCase.In(v) && unicode15.ToLower(name) == user
+	return byName && isUser
 }

@@ -562,8 +562,9 @@ func checkLicenseSetting(key, canon string) error {
 // in that connection, so only an operator's own limit or the need to free a license seat may cut it.
 func socketLife(v fsm.View, a *fsm.Application) time.Duration {
 	const key, month = string(fsm.SessionMaxLife), 720 * time.Hour // the largest value of session.max_life
-	usesSeats := (a == nil || a.Seats) && (v.License() != nil || v.SeatsLimited())
-	if isSet(v, a, key) || usesSeats {
+	takesSeats := a == nil || a.Seats
+	hasLicense := v.License() != nil || v.SeatsLimited()
+	if isSet(v, a, key) || takesSeats && hasLicense {
 		return 0
 	}
 	return month

@@ -44,6 +44,7 @@ func (s State) needsOwnWarning(o rpc.Outage, open []*fsm.Alert) bool {
 
 	// new_users_refused notifies the receivers of this outage, unless its alert is still open for an earlier cause.
 	// The lack of any engine is no other cause: the first application has then never served.
+	// An alert stores no cause, and adding one needs a feature level. If the wording changes, receivers only get a second message.
 	subject, _, _ := strings.Cut(o.Reason, ": ")
 	return slices.ContainsFunc(open, func(a *fsm.Alert) bool {
 		isSameCause := strings.Contains(a.Text, subject) || strings.Contains(a.Text, placement.NoEngine)

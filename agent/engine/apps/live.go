@@ -161,10 +161,11 @@ func (s *Server) heldFile(p *process, v *version) string {
 		inCopy, isOwn := strings.CutPrefix(strings.TrimSuffix(path, " (deleted)"), dir+"/")
 		top, name, _ := strings.Cut(inCopy, "/")
 		isStaged := strings.HasPrefix(top, OutputDir+"-") && top != filepath.Base(p.live.targets)
-		isEarlier := isOwn && isOutput(name) && (isStaged || top == readOnlyDir)
+		isReplaced := isStaged || top == readOnlyDir
+		isEarlierOutput := isOwn && isReplaced && isOutput(name)
 
 		// The versions are compared, because the app can plant anything in its copy.
-		if isEarlier && differs(name, before, v) {
+		if isEarlierOutput && differs(name, before, v) {
 			return name
 		}
 	}

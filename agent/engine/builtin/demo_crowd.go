@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
 )
 
 const (
@@ -106,16 +108,12 @@ func (c *crowd) update(change func()) {
 
 // delay holds up a user's request while the engine is slow.
 func (c *crowd) delay(ctx context.Context) {
-	if c.state().SlowSeconds > 0 {
-		pause(ctx, slowDelay)
-	}
-}
+	c.mu.Lock()
+	isSlow := c.now().Before(c.slowUntil)
+	c.mu.Unlock()
 
-// pause waits for d, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
+	if isSlow {
+		_ = cadence.Sleep(ctx, slowDelay)
 	}
 }
 
@@ -179,7 +177,7 @@ func (c *crowd) run(ctx context.Context, w *wave, doors []DemoNode, path string,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		}}
 		users.Go(func() { c.visit(ctx, w, u, path) })
-		pause(ctx, arriveEvery)
+		_ = cadence.Sleep(ctx, arriveEvery)
 	}
 
 	seen := describe(ctx, "")
@@ -211,7 +209,7 @@ func (c *crowd) visit(ctx context.Context, w *wave, u *user, path string) {
 			hasMoved = true
 			c.update(func() { w.Moved++ })
 		}
-		pause(ctx, clickEvery)
+		_ = cadence.Sleep(ctx, clickEvery)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -26,5 +27,7 @@ func OpenFiles(ctx context.Context, root int) (paths []string) {
 			}
 		}
 	}
-	return paths
+
+	slices.Sort(paths)
+	return slices.Compact(paths) // A file can have many descriptors and mappings.
 }

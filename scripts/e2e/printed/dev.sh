@@ -7,6 +7,7 @@ dev_process() { sed -nE 's/.* is ready, as process ([0-9]+).*/\1/p' "$work/dev-$
 
 # start_dev N COMMAND runs the command, which must become the agent dev-N.
 start_dev() {
+  : >"$work/dev-$1.log" # Otherwise the check below could find the line of an earlier agent with that name.
   as_reader /bin/sh -c "$2" >"$work/dev-$1.log" 2>&1 &
   expect "$2" soon grep -q "dev-$1 is ready" "$work/dev-$1.log"
   started+=("$(dev_process "$1")")

@@ -1,8 +1,10 @@
 package clustertest
 
 import (
+	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -154,5 +156,34 @@ func TestNewPasswordEndsALocalUsersLockout(t *testing.T) {
 		c.succeeds(n.API().PutUser(t.Context(), "ada", api.UserChange{Password: "new password"}))
 		c.Settle()
 		submit("new password", http.StatusOK)
+	})
+}
+
+func TestDirectoryThatWithholdsWhoIsDisabledFailsItsTestButCanBeUsed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1)
+		directory := startDirectory(t, c)
+		directory.Lock(func() {
+			root, ada := directory.Entries[0], directory.Entries[1]
+			root.Attrs["supportedCapabilities"] = []string{"1.2.840.113556.1.4.800"} // Active Directory
+			maps.Copy(ada.Attrs, map[string][]string{"samaccountname": {"ada"}, "objectcategory": {"person"}, "objectclass": {"user"}})
+		})
+
+		client := c.Node(1).API()
+		set(t, c.Node(1), "door.trusted_networks", "192.0.2.0/24")
+		c.succeeds(client.PutProvider(t.Context(), "corp", api.ProviderChange{Secret: ldaptest.ServicePassword, ProviderSpec: api.ProviderSpec{
+			Kind: "ldap", URLs: []string{"ldap://127.0.0.1"}, BindName: ldaptest.ServiceName, Allow: []string{"everybody"},
+		}}))
+
+		test, err := client.TestProvider(t.Context(), "corp")
+		if err != nil || test.OK || !strings.Contains(test.Problem, "userAccountControl") {
+			t.Errorf("TestProvider() = %+v, %v; want a failure that names userAccountControl", test, err)
+		}
+
+		used, err := client.UseProvider(t.Context(), "corp", api.ProviderUse{URL: signInURL})
+		if err != nil || !slices.Contains(used.Warnings, test.Problem) {
+			t.Errorf("UseProvider() = %+v, %v; want success, with the test's problem as a warning", used, err)
+		}
 	})
 }

@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/ldap"
 	"github.com/ushercluster/usher/agent/auth/saml"
 	"github.com/ushercluster/usher/agent/base/cadence"
@@ -72,10 +74,12 @@ func (p *Projection) TryDirectory(
 	if findLocalUser(v, user) != nil {
 		report("a local user has the name %s and signs in instead of the directory's user", user)
 	}
-	if err := d.Try(ctx, user, password, report); err != nil {
+
+	err = d.Try(ctx, user, password, report)
+	if err != nil && !errors.Is(err, account.ErrWithheld) {
 		return err
 	}
-	return p.tryKeytab(ctx, v, row, d, report)
+	return cmp.Or(p.tryKeytab(ctx, v, row, d, report), err)
 }
 
 // tryKeytab checks whether the keytab can decrypt the Kerberos tickets that browsers will send.

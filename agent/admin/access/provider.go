@@ -3,6 +3,7 @@ package access
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -258,7 +259,9 @@ func (h *handlers) testProvider(c *rest.Call, in api.ProviderTestUser) (api.Prov
 	if err != nil {
 		return api.ProviderTest{}, err
 	}
-	out, err := h.tryProvider(c, c.Backend().View(), p, in)
+
+	test, err := h.tryProvider(c, c.Backend().View(), p, in)
+	out := test.ProviderTest
 	out.HostProblems = append(out.HostProblems, p.Warnings...)
 	if out.OK && hasOwnPage(p.Kind) {
 		attempts, silent := lastSignIns(c, p)
@@ -267,34 +270,34 @@ func (h *handlers) testProvider(c *rest.Call, in api.ProviderTestUser) (api.Prov
 	return out, err
 }
 
-// tryProvider checks what this node can find out about a provider without a browser.
-func (h *handlers) tryProvider(c *rest.Call, v fsm.View, p api.Provider, in api.ProviderTestUser) (api.ProviderTest, error) {
-	name := p.Name
-	if p.Kind != fsm.ProviderOIDC {
-		return h.testDirectory(c, v, name, p.Callback, in), nil
-	}
-	if in.User != "" {
-		return api.ProviderTest{}, rest.Invalid(fmt.Sprintf("provider %s cannot look up a user; only a directory can be "+
-			"tested with a user name", name), "")
-	}
-	callback, err := h.TryProvider(c.Ctx, v, name)
-	out := api.ProviderTest{Callback: callback, HostProblems: h.HostProblems(v, nil)}
-	if out.OK = err == nil; !out.OK {
-		out.Problem = err.Error()
-	}
-	return out, nil
+// providerTest is the result of tryProvider.
+type providerTest struct {
+	api.ProviderTest
+	isUsable bool // users can sign in, although the test may have failed
 }
 
-// testDirectory tests a directory or a SAML provider and reports each step.
-func (h *handlers) testDirectory(c *rest.Call, v fsm.View, name, callback string, in api.ProviderTestUser) api.ProviderTest {
-	out := api.ProviderTest{Callback: callback, HostProblems: h.HostProblems(v, nil)}
-	err := h.TryDirectory(c.Ctx, v, name, in.User, in.Password, func(format string, args ...any) {
-		out.Steps = append(out.Steps, fmt.Sprintf(format, args...))
-	})
-	if out.OK = err == nil; !out.OK {
-		out.Problem = err.Error()
+// tryProvider checks what this node can find out about a provider without a browser.
+func (h *handlers) tryProvider(c *rest.Call, v fsm.View, p api.Provider, in api.ProviderTestUser) (providerTest, error) {
+	if p.Kind == fsm.ProviderOIDC && in.User != "" {
+		return providerTest{}, rest.Invalid(fmt.Sprintf("provider %s cannot look up a user; only a directory can be "+
+			"tested with a user name", p.Name), "")
 	}
-	return out
+
+	var failure error
+	out := api.ProviderTest{Callback: p.Callback, HostProblems: h.HostProblems(v, nil)}
+	if p.Kind == fsm.ProviderOIDC {
+		out.Callback, failure = h.TryProvider(c.Ctx, v, p.Name)
+	} else {
+		failure = h.TryDirectory(c.Ctx, v, p.Name, in.User, in.Password, func(format string, args ...any) {
+			out.Steps = append(out.Steps, fmt.Sprintf(format, args...))
+		})
+	}
+
+	out.OK = failure == nil
+	if !out.OK {
+		out.Problem = failure.Error()
+	}
+	return providerTest{out, out.OK || errors.Is(failure, account.ErrWithheld)}, nil
 }
 
 func signOutUser(c *rest.Call, _ api.Nothing) (api.Nothing, error) {

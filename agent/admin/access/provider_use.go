@@ -70,8 +70,9 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	if err := checkSignInHost(v, after, h.TLSPort != 0, c.Now()); err != nil {
 		return out, err
 	}
+
 	test, err := h.tryProvider(c, after, providerOf(after, after.Provider(out.Name)), api.ProviderTestUser{})
-	if err != nil || !test.OK {
+	if err != nil || !test.isUsable {
 		return out, cmp.Or(err, refuseUse("provider "+out.Name+" fails its test: "+test.Problem, "check usher provider show "+out.Name))
 	}
 	if hasOwnPage(after.Provider(out.Name).Kind) {
@@ -80,6 +81,10 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	out.StartPage = projection.StartPage(after)
 	out.Warnings = slices.Concat(SignInHostWarnings(v, after, c.Now()), test.HostProblems, LocalUserWarnings(v, after),
 		signInWarnings(after))
+	if !test.OK {
+		out.Warnings = append(out.Warnings, test.Problem)
+	}
+
 	if len(cmd.Pairs) > 0 {
 		c.RestartTimeout()
 		_, err = c.Propose(cmd)

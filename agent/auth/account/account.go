@@ -3,6 +3,7 @@ package account
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -79,6 +80,9 @@ func (e *Error) Error() string { return e.Text }
 func Fail(kind Kind, format string, args ...any) error {
 	return &Error{Kind: kind, Text: fmt.Sprintf(format, args...)}
 }
+
+// ErrWithheld means that a directory's test has failed only because usher cannot tell who is disabled. Users can still sign in.
+var ErrWithheld = errors.New("the directory does not let the service account read userAccountControl")
 
 // Everybody is the allow list entry that admits every user with an account at the provider.
 const Everybody = "everybody"

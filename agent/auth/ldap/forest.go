@@ -3,6 +3,7 @@ package ldap
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	wire "github.com/go-ldap/ldap/v3"
@@ -16,8 +17,10 @@ import (
 // maxAccounts limits the searches in this file.
 const maxAccounts = 20
 
-const opaqueText = "the directory does not let the service account read userAccountControl of %.256q, so disabled users stay signed in: " +
-	"grant it that permission, for example through the group Pre-Windows 2000 Compatible Access"
+func withheldError(e *wire.Entry) error {
+	return fmt.Errorf("%w of %.256q, so disabled users stay signed in: grant it that permission, "+
+		"for example through the group Pre-Windows 2000 Compatible Access", account.ErrWithheld, e.DN)
+}
 
 // checkControl returns an error if the directory withholds whether an account is disabled. A global catalog always lacks accountExpires,
 // so that attribute shows nothing.
@@ -25,10 +28,10 @@ func (s *session) checkControl(e *wire.Entry) error {
 	if !s.active || e.GetEqualFoldAttributeValue("userAccountControl") != "" {
 		return nil
 	}
-	return account.Fail(account.NotAllowed, opaqueText, e.DN)
+	return withheldError(e)
 }
 
-// checkSample applies checkControl to some accounts. One would not do, because the service account may always read its own.
+// checkSample applies checkControl to some accounts that may sign in. One would not do, because the service account may always read its own.
 func (s *session) checkSample() error {
 	if !s.active {
 		return nil
@@ -38,12 +41,35 @@ func (s *session) checkSample() error {
 	if err != nil {
 		return err
 	}
-	for _, e := range found {
-		if err := s.checkControl(e); err != nil {
+
+	withheld := slices.DeleteFunc(found, func(e *wire.Entry) bool { return s.checkControl(e) == nil })
+	for _, e := range withheld {
+		admits, err := s.admits(e)
+		if err != nil {
 			return err
 		}
+		if admits {
+			return withheldError(e)
+		}
+	}
+
+	// The sample may lack the few users of a large domain who can sign in.
+	if len(withheld) > 0 {
+		s.trace("userAccountControl is withheld for %s, who may not sign in; to check it for someone who may, use --user", withheld[0].DN)
 	}
 	return nil
+}
+
+// admits reports whether an account by itself may sign in. It adds nothing to the trace, which is about another user.
+func (s *session) admits(e *wire.Entry) (bool, error) {
+	silent := *s
+	silent.trace = func(string, ...any) {}
+
+	_, err := silent.identify(e)
+	if isUnreachable(err) {
+		return false, err
+	}
+	return err == nil, nil
 }
 
 // accounts returns some of the users who match both the provider's filter and the given conditions.
@@ -83,7 +109,7 @@ func (d *Directory) recheckOpaque(ctx context.Context) {
 // Warning describes a problem with which users can still sign in, for operators. It returns "" if there is none.
 func (d *Directory) Warning() string {
 	if e := d.opaque.Load(); e != nil {
-		return fmt.Sprintf(opaqueText, e.DN)
+		return withheldError(e).Error()
 	}
 	return ""
 }
@@ -104,11 +130,11 @@ func (s *session) checkNamesakes(e *wire.Entry, name string) error {
 			continue
 		}
 
-		_, refusal := s.identify(other)
-		if isUnreachable(refusal) {
-			return refusal
+		admits, err := s.admits(other)
+		if err != nil {
+			return err
 		}
-		if refusal == nil {
+		if admits {
 			return account.Fail(account.NotAllowed, "%.256q and %.256q have the same name, and would be one user: "+
 				"give the provider --name-claim userPrincipalName", e.DN, other.DN)
 		}

@@ -71,3 +71,21 @@ func TestNamesakesInTwoDomainsAreRefusedIfBothCouldSignIn(t *testing.T) {
 		}
 	}
 }
+
+func TestWithheldStateOfUsersWhoMayNotSignInIsNoFault(t *testing.T) {
+	s := activeDirectory(t)
+	outsider := s.entryOf("off")
+	delete(outsider.Attrs, "useraccountcontrol")
+	d := s.directory(func(c *ldap.Config) { c.Allow = []string{"group:finance"} })
+
+	var steps []string
+	err := d.Try(t.Context(), "", "", func(format string, args ...any) { steps = append(steps, fmt.Sprintf(format, args...)) })
+	if err != nil || !strings.Contains(steps[len(steps)-1], "withheld for "+outsider.DN) {
+		t.Errorf("the test gave %v after the steps %q, want success, and a last step that names the account", err, steps)
+	}
+
+	_, err = d.SignIn(t.Context(), "off", "off pass", anyTry)
+	if err == nil || !strings.Contains(err.Error(), "not allowed") || d.Warning() != "" {
+		t.Errorf("the sign-in gave %v and the warning %q, want a refusal by the allow list, and no warning", err, d.Warning())
+	}
+}

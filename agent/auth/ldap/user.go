@@ -330,7 +330,6 @@ func (s *session) search(base string, scope, limit int, filter string, attribute
 
 // admit builds the User for an entry and checks that they are allowed to sign in.
 func (s *session) admit(e *wire.Entry) (*account.User, error) {
-	s.noteControl(e)
 	u, err := s.identify(e)
 	if err != nil {
 		return nil, err
@@ -338,6 +337,8 @@ func (s *session) admit(e *wire.Entry) (*account.User, error) {
 	if err := s.checkNamesakes(e, u.Name); err != nil {
 		return nil, err
 	}
+
+	s.noteControl(e)
 	return u, nil
 }
 

@@ -25,6 +25,11 @@
     member: "{{ (nodes + ansible_play_hosts) | first }}" # runs the commands for the whole cluster
     node_flags: "--start --name {{ inventory_hostname }} {{ '--advertise ' ~ usher_advertise if usher_advertise is defined else '' }}"
     unsaved: /root/usher-ansible.json # holds the secrets until this computer has them, in case the run is interrupted
+    # A reinstalled machine can replace the node of its name, but never one that is running.
+    lost: "{{ (hostvars[member].listed.stdout | from_json)['items'] | selectattr('status', 'in', ['failed', 'left']) | map(attribute='name') }}"
+    # A machine without its data disk looks like a reinstalled one, so it must be named.
+    replaceable: "{{ [replace_nodes | default('')] | flatten | join(',') | split(',') | map('trim') }}"
+    left_out: "{{ not identity.stat.exists and inventory_hostname in lost | difference(replaceable) }}"
   tasks:
     - name: Create the cluster
       when: not nodes and inventory_hostname == member
@@ -76,18 +81,8 @@
       check_mode: false
 
     - name: Join the cluster
-      when: not identity.stat.exists and inventory_hostname != member
-      vars: # A reinstalled machine can replace the node of its name, but never one that is running.
-        lost: "{{ (hostvars[member].listed.stdout | from_json)['items'] | selectattr('status', 'in', ['failed', 'left'])
-          | map(attribute='name') }}"
+      when: not identity.stat.exists and inventory_hostname != member and not left_out | bool
       block:
-        - name: Check that a lost node may be replaced # A machine without its data disk looks like a reinstalled one.
-          ansible.builtin.assert:
-            that: inventory_hostname not in lost or inventory_hostname in replace_nodes | default('') | split(',') | map('trim')
-            fail_msg: The cluster has a node {{ inventory_hostname }}, but this machine has no /var/lib/usher/node.crt.
-              If its disk is not mounted, mount it, and run the playbook again. If its data is lost, add
-              -e replace_nodes={{ inventory_hostname }}, which signs all users out, and gives up the files that only this node had.
-            quiet: true
         - name: Create a join token
           ansible.builtin.command: usher join-token create --uses 1 --ttl 1h --output json
             {{ '--replace ' ~ inventory_hostname if inventory_hostname in lost else '' }}
@@ -127,9 +122,17 @@
         msg: "{{ (applied.stdout | from_json) if ansible_check_mode else applied.stderr_lines }}"
       when: applied is changed
 
-    # This comes last, because usher sets aside the apps of an earlier cluster only if the library for apps exists.
+    # This comes after cluster.yaml, because usher sets aside the apps of an earlier cluster only if the library for apps exists.
     - name: Turn on the engine for apps
       ansible.builtin.shell: systemctl is-active usher-apps; usher service start --apps
-      when: run_apps | default(true) | bool
+      when: run_apps | default(true) | bool and not left_out | bool
       register: started
       changed_when: started.stdout_lines[0] != 'active' or 'updated' in started.stderr
+
+    # This comes last, because a failure ends the run for all machines.
+    - name: Report a machine that lacks its node's data
+      ansible.builtin.fail:
+        msg: The cluster has a node {{ inventory_hostname }}, but this machine has no /var/lib/usher/node.crt.
+          If its disk is not mounted, mount it, and run the playbook again. If its data is lost, add
+          -e replace_nodes={{ inventory_hostname }}, which signs all users out, and gives up the files that only this node had.
+      when: left_out | bool

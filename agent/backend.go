@@ -47,6 +47,7 @@ type backend struct {
 	door       *door.Door
 	load       *loadReporter
 	newcomers  newcomers
+	expired    expiredCertificates
 	engines    func() []*engine.Engine
 	joins      *member.JoinHandler
 	calls      *rpc.Client
@@ -122,7 +123,7 @@ func (b *backend) Local() rpc.Local {
 		Version: b.version, Started: b.started, Door: b.addrs.Door, API: b.addrs.API,
 		Engines: []rpc.LocalEngine{},
 		Notices: slices.Concat(reported, wrongClocks(b.View(), b.store.WrongClocks()), b.projection.BrokenRules(reported),
-			admin.DuplicateLicenseWarnings(b.View(), b.Now()), b.forks(), expiredCertificates(b.newcomers.certs)),
+			admin.DuplicateLicenseWarnings(b.View(), b.Now()), b.forks(), b.expired.notices(b.newcomers.certs)),
 	}
 	if ends := b.apiCerts.EndsSoon(); !ends.IsZero() {
 		out.Notices = append(out.Notices, node.Notice{About: "API certificate",

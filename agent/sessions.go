@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -149,11 +150,17 @@ func (n newcomers) causes() []rpc.Cause {
 	return slices.DeleteFunc(all, func(c rpc.Cause) bool { return c.Reason == "" })
 }
 
-// expiredCertificates returns a notice for each of the door's certificate files if several have expired. certificate_ends has one ID for
-// all of them, so an old one would hide the next.
-func expiredCertificates(store *certs.Store) (out []node.Notice) {
+// expiredCertificates names each of the door's certificate files once several have expired. certificate_ends has one ID for all of them, so
+// an old one would hide the next.
+type expiredCertificates struct{ areNamed atomic.Bool }
+
+func (e *expiredCertificates) notices(store *certs.Store) (out []node.Notice) {
 	hosts := store.ExpiredHosts()
-	if len(hosts) < 2 {
+
+	// The last one keeps its notice, or receivers would take it for renewed.
+	areNamed := len(hosts) > 1 || len(hosts) == 1 && e.areNamed.Load()
+	e.areNamed.Store(areNamed)
+	if !areNamed {
 		return nil
 	}
 

@@ -31,12 +31,19 @@ func TestExpiredCertificateHidesNoLaterOne(t *testing.T) {
 	store, err := certs.Open(files, func() time.Time { return now }, zerolog.Nop())
 	testkit.OK(t, err)
 
-	now = now.Add(time.Hour)
-	if got := expiredCertificates(store); len(got) > 0 {
+	var expired expiredCertificates
+	oneExpired := now.Add(time.Hour)
+	now = oneExpired
+	if got := expired.notices(store); len(got) > 0 {
 		t.Errorf("with one expired certificate, the notices are %v, want none, because certificate_ends reports it", got)
 	}
 	now = now.AddDate(1, 0, 0)
-	if got := expiredCertificates(store); len(got) != 2 || got[0].About != "certificate new.example" || !got[0].Critical {
+	if got := expired.notices(store); len(got) != 2 || got[0].About != "certificate new.example" || !got[0].Critical {
 		t.Errorf("with two, the notices are %v, want a critical one for each", got)
+	}
+
+	now = oneExpired // as if the second had been renewed
+	if got := expired.notices(store); len(got) != 1 || got[0].About != "certificate old.example" {
+		t.Errorf("with one of the two left, the notices are %v, want that one's to stay", got)
 	}
 }

@@ -115,6 +115,13 @@ func TestGapsInOneLibrarysBackupHideNoneInTheNext(t *testing.T) {
 				t.Errorf("the warnings are %+v, %v; want a separate one for the library %s: %t", w.Items, err, library, want)
 			}
 		}
+
+		c.succeeds(n.putFile(t.Context(), "first", "lost", "written again"))
+		time.Sleep(5 * time.Minute)
+		all := warningsOf(n)
+		if all["notice/n1/backup+gaps+first"].ID != "" || all["notice/n1/backup+gaps+second"].ID == "" {
+			t.Errorf("after the first library's repair, the warnings are %+v, want only the second's own to stay", all)
+		}
 	})
 }
 

@@ -242,6 +242,30 @@ func TestOutageOfOneApplicationHidesNoOtherCause(t *testing.T) {
 	})
 }
 
+func TestSilenceOfRefusedUsersCoversItsCauseDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, wiki, _ := newTwoApplications(t)
+		client := c.Node(1).API()
+		spec := api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"hr"}, Seats: true}
+		c.succeeds(client.PutApplication(t.Context(), "hr", spec))
+		c.succeeds(client.ApplyLicense(t.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;5\nSESSION_CALS;1"}))
+		c.succeeds(client.SilenceWarning(t.Context(), api.SilenceWarning{ID: api.WarnNewUsersRefused, For: api.Duration(3 * pagedWithin)}))
+		p := newPager(c)
+
+		user := c.NewBrowser(c.Node(1)).OnHost("hr.example")
+		for range 2 { // A client that never returns its cookie does not keep a seat.
+			user.Get("/")
+		}
+		wiki.down()
+		time.Sleep(2 * pagedWithin)
+		p.wantStates("new_users_refused/cause/seats")
+
+		time.Sleep(3 * pagedWithin) // The silence ends.
+		p.wantStates("new_users_refused/cause/seats", "began")
+	})
+}
+
 // Only the door at which a user has tried to sign in knows of the failure, and that need not be the central node.
 func TestFailingSignInAtOneDoorIsPagedDuringAnotherOutage(t *testing.T) {
 	t.Parallel()

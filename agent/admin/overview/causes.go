@@ -23,9 +23,17 @@ func (s State) hiddenCauseWarnings(local bool) (out []api.Warning) {
 
 	self := rest.RefOf(s.View, s.Self)
 	open := slices.DeleteFunc(s.View.Alerts(), func(a *fsm.Alert) bool { return a.Ended != 0 })
+	commonIDs := []string{api.WarnNewUsersRefused, api.WarnNewUsersRefused + "/" + self.Name}
+	// A silence does not record its cause, so it may have been meant for any of them.
+	isSilenced := slices.ContainsFunc(commonIDs, func(id string) bool { return s.View.Silence(id, s.Now) != nil })
+
 	for _, c := range s.Local.Causes {
 		w := causeWarning(c, self.Name)
-		if c.IsLocal == local && isHidden(c, w.ID, s.Local.Refuses, self.Name, open) {
+
+		// Once receivers have the warning, it must not end before its cause does.
+		isSent := slices.ContainsFunc(open, func(a *fsm.Alert) bool { return a.Warning == w.ID })
+		isDue := isSent || !isSilenced && isHidden(c, s.Local.Refuses, commonIDs, open)
+		if c.IsLocal == local && isDue {
 			out = append(out, w)
 		}
 	}
@@ -43,15 +51,11 @@ func causeWarning(c rpc.Cause, self string) api.Warning {
 	return NewWarning(api.WarnNewUsersRefused, object, "new users are refused: "+c.Reason, newUsersAdvice)
 }
 
-// isHidden reports whether a cause needs its own warning, which has the given ID. shown is the reason that the door of the node self gives.
-func isHidden(c rpc.Cause, id, shown, self string, open []*fsm.Alert) bool {
+// isHidden reports whether the warnings with commonIDs do not tell receivers of a cause. shown is the reason that this node's door gives.
+func isHidden(c rpc.Cause, shown string, commonIDs []string, open []*fsm.Alert) bool {
 	isStanding, isTold := false, false
 	for _, a := range open {
-		// Once receivers have the warning, it must not end before its cause does.
-		if a.Warning == id {
-			return true
-		}
-		if a.Warning == api.WarnNewUsersRefused || a.Warning == api.WarnNewUsersRefused+"/"+self {
+		if slices.Contains(commonIDs, a.Warning) {
 			isStanding = true
 			isTold = isTold || strings.Contains(a.Text, c.Reason)
 		}

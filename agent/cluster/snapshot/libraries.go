@@ -81,8 +81,9 @@ func (s *Saver) fillGaps(ctx context.Context, at time.Time) (err error) {
 		}
 	}
 
-	// Receivers get the common notice once, so the gaps of one library would hide those of the next.
-	if len(each) < 2 {
+	// Receivers get the common notice once, so the gaps of one library would hide those of the next. The last library keeps its own
+	// notice, or they would take it for repaired.
+	if len(each) < 2 && len(s.gapNotices) == 0 {
 		each = nil
 	}
 	s.Notices.Replace(s.gapNotices, each, s.Now())

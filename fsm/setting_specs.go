@@ -21,7 +21,8 @@ var specs = []Spec{
 		"Query parameters whose values are left out of the combined access log. Case is ignored."},
 	{"door.access_log_sample", TypeInt, "100", 1, 1_000_000, nil, "If door.access_log is sampled, one in this many requests is logged."},
 	{"door.body_idle_timeout", TypeDuration, "30s", sec, hr, nil,
-		"How long a client may stall while sending a request body or reading a response before the request is aborted."},
+		"How long a client may stall while sending a request body or reading a response before the request is aborted. While this is " +
+			"unset, a client behind an edge has 130 seconds."},
 	{"door.client_key_address", TypeBool, "false", 0, 0, nil,
 		"Identify sessions by IP address for clients that send neither a cookie nor a client key. All users behind one NAT or " +
 			"untrusted proxy then share a session, including browsers."},
@@ -35,7 +36,8 @@ var specs = []Spec{
 			"?query={document} or Header: {document}."},
 	{"door.head_timeout", TypeDuration, "5m", sec, hr, nil,
 		"How long an engine may take to start its response, or may stall while reading the request, and how long either end of a " +
-			"WebSocket may pause."},
+			"WebSocket may pause. If an engine responds to nothing for this long, and for at least a minute, users who load a page move to " +
+			"another engine."},
 	{"door.hsts", TypeDuration, "0s", 0, 17520 * hr, nil,
 		"How long browsers are told to use only HTTPS (Strict-Transport-Security). 0s omits the header."},
 	{"door.max_body_bytes", TypeSize, "0", 0, tib, nil, "Maximum size of a request body. 0 means no limit."},

@@ -242,28 +242,31 @@ func TestOutageOfOneApplicationHidesNoOtherCause(t *testing.T) {
 	})
 }
 
-func TestSilenceOfRefusedUsersCoversItsCauseDuringAnOutage(t *testing.T) {
+func TestOnlyATimedSilenceOfRefusedUsersCoversAHiddenCause(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c, wiki, _ := newTwoApplications(t)
-		client := c.Node(1).API()
-		spec := api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"hr"}, Seats: true}
-		c.succeeds(client.PutApplication(t.Context(), "hr", spec))
-		c.succeeds(client.ApplyLicense(t.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;5\nSESSION_CALS;1"}))
-		c.succeeds(client.SilenceWarning(t.Context(), api.SilenceWarning{ID: api.WarnNewUsersRefused, For: api.Duration(3 * pagedWithin)}))
-		p := newPager(c)
+	for duration, want := range map[time.Duration][]string{3 * pagedWithin: nil, 0: {"began"}} {
+		synctest.Test(t, func(t *testing.T) {
+			c, wiki, _ := newTwoApplications(t)
+			client := c.Node(1).API()
+			spec := api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"hr"}, Seats: true}
+			c.succeeds(client.PutApplication(t.Context(), "hr", spec))
+			c.succeeds(client.ApplyLicense(t.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;5\nSESSION_CALS;1"}))
+			p := newPager(c)
+			wiki.down()
+			time.Sleep(pagedWithin)
+			c.succeeds(client.SilenceWarning(t.Context(), api.SilenceWarning{ID: api.WarnNewUsersRefused, For: api.Duration(duration)}))
 
-		user := c.NewBrowser(c.Node(1)).OnHost("hr.example")
-		for range 2 { // A client that never returns its cookie does not keep a seat.
-			user.Get("/")
-		}
-		wiki.down()
-		time.Sleep(2 * pagedWithin)
-		p.wantStates("new_users_refused/cause/seats")
+			user := c.NewBrowser(c.Node(1)).OnHost("hr.example")
+			for range 2 { // A client that never returns its cookie does not keep a seat.
+				user.Get("/")
+			}
+			time.Sleep(2 * pagedWithin)
+			p.wantStates("new_users_refused/cause/seats", want...)
 
-		time.Sleep(3 * pagedWithin) // The silence ends.
-		p.wantStates("new_users_refused/cause/seats", "began")
-	})
+			time.Sleep(3 * pagedWithin) // The timed silence ends.
+			p.wantStates("new_users_refused/cause/seats", "began")
+		})
+	}
 }
 
 // Only the door at which a user has tried to sign in knows of the failure, and that need not be the central node.

@@ -23,9 +23,9 @@ func (s State) hiddenCauseWarnings(local bool) (out []api.Warning) {
 
 	self := rest.RefOf(s.View, s.Self)
 	open := slices.DeleteFunc(s.View.Alerts(), func(a *fsm.Alert) bool { return a.Ended != 0 })
-	commonIDs := []string{api.WarnNewUsersRefused, api.WarnNewUsersRefused + "/" + self.Name}
-	// A silence does not record its cause, so it may have been meant for any of them.
-	isSilenced := slices.ContainsFunc(commonIDs, func(id string) bool { return s.View.Silence(id, s.Now) != nil })
+	doorID := api.WarnNewUsersRefused + "/" + self.Name
+	commonIDs := []string{api.WarnNewUsersRefused, doorID}
+	isSilenced := s.coversCauses(api.WarnNewUsersRefused) || local && s.coversCauses(doorID)
 
 	for _, c := range s.Local.Causes {
 		w := causeWarning(c, self.Name)
@@ -38,6 +38,13 @@ func (s State) hiddenCauseWarnings(local bool) (out []api.Warning) {
 		}
 	}
 	return out
+}
+
+// coversCauses reports whether a warning has a timed silence. A silence does not record its cause, so it may have been meant for any of
+// them. One without a time would hide a new cause for as long as that lasts.
+func (s State) coversCauses(id string) bool {
+	silence := s.View.Silence(id, s.Now)
+	return silence != nil && silence.Until != 0
 }
 
 func causeWarning(c rpc.Cause, self string) api.Warning {

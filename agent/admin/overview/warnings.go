@@ -394,7 +394,7 @@ func (s State) centralWarning(code string, central api.Node, nodes []api.Node) a
 	if len(cutOff) > 0 && isReached {
 		return NewWarning(code, nodeObject(central.Name),
 			strings.Join(cutOff, ", ")+" cannot reach the central node "+central.Name+" at "+central.ClusterAddr+", although other nodes can",
-			"check whether a firewall keeps "+cutOff[0]+" from that port, or the link of "+cutOff[0]+" drops large packets")
+			"check the firewalls of "+central.Name+" and "+cutOff[0]+", and whether the link between them drops large packets")
 	}
 	return NewWarning(code, nodeObject(central.Name),
 		"the central node "+central.Name+" is running, but does not respond at "+central.ClusterAddr,

@@ -89,7 +89,7 @@ func (s *session) noteControl(e *wire.Entry) {
 	}
 }
 
-// recheckOpaque ends the Warning once the account is readable or gone.
+// recheckOpaque ends the Warning once the account is readable, is gone, or may no longer sign in.
 func (d *Directory) recheckOpaque(ctx context.Context) {
 	known := d.opaque.Load()
 	if known == nil {
@@ -99,7 +99,12 @@ func (d *Directory) recheckOpaque(ctx context.Context) {
 	// After an error the warning stays, and Watch reports the directory's failure.
 	_, _ = d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		e, err := s.bySubject(subjectOf(known))
-		if err == nil && (e == nil || s.checkControl(e) == nil) {
+		isWithheld := e != nil && s.checkControl(e) != nil
+		if isWithheld {
+			isWithheld, err = s.admits(e)
+		}
+
+		if err == nil && !isWithheld {
 			d.opaque.CompareAndSwap(known, nil)
 		}
 		return nil, err

@@ -89,3 +89,18 @@ func TestWithheldStateOfUsersWhoMayNotSignInIsNoFault(t *testing.T) {
 		t.Errorf("the sign-in gave %v and the warning %q, want a refusal by the allow list, and no warning", err, d.Warning())
 	}
 }
+
+func TestWarningAboutAWithheldStateEndsWithTheUsersAccess(t *testing.T) {
+	s := activeDirectory(t)
+	delete(s.entryOf("ada").Attrs, "useraccountcontrol")
+	d := s.directory(nil)
+	_, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
+	testkit.OK(t, err)
+	before := d.Warning()
+
+	s.Lock(func() { s.entryOf("ada").Attrs["accountexpires"] = []string{"122756256000000000"} })
+	d.Watch(t.Context())
+	if before == "" || d.Warning() != "" {
+		t.Errorf("the warning is %q before the account has expired and %q afterward, want one only before", before, d.Warning())
+	}
+}

@@ -42,7 +42,7 @@ func TestDirectProgramsLoseNoDeliveryWithTheirNode(t *testing.T) {
 	withOffices(t, map[string]func(*office){
 		"it returns after the takeover": func(o *office) {
 			n := o.round(o.crash)
-			o.wantEachDelivery(o.Up(), nil)
+			o.wantEachDelivery(o.Up())
 			n.Start()
 		},
 		"it returns at any time": func(o *office) {
@@ -57,7 +57,7 @@ func TestDirectProgramsLoseNoDeliveryWithTheirNode(t *testing.T) {
 			o.round(func(n *Node) {
 				o.Net.Isolate(n.Host)
 				time.Sleep(5 * time.Second)
-				o.wantEachDelivery(o.others(n), nil)
+				o.wantEachDelivery(o.others(n))
 				time.Sleep(2 * time.Minute)
 				o.pause(60)
 				o.Net.HealHost(n.Host)
@@ -66,7 +66,8 @@ func TestDirectProgramsLoseNoDeliveryWithTheirNode(t *testing.T) {
 		},
 	}, func(o *office) {
 		time.Sleep(2 * time.Minute)
-		o.wantEachDelivery(o.Up(), o.asideWithWarning())
+		o.aside = o.asideWithWarning()
+		o.wantEachDelivery(o.Up())
 	})
 }
 
@@ -95,6 +96,7 @@ type office struct {
 	rng        *rand.Rand
 	plain      string
 	deliveries []string
+	aside      []string // what the finished rounds have set aside with a warning
 
 	mu    sync.Mutex // orders the steps of all programs
 	steps int
@@ -272,7 +274,7 @@ func (o *office) crash(n *Node) {
 	n.Crash()
 	o.WaitCentral(n)
 	time.Sleep(5 * time.Second)
-	o.wantEachDelivery(o.Up(), nil)
+	o.wantEachDelivery(o.Up())
 }
 
 // textBelow returns the texts of all files in a directory, without usher's own.
@@ -305,13 +307,13 @@ func (o *office) asideWithWarning() (texts []string) {
 	return texts
 }
 
-// wantEachDelivery checks that each node has every delivery in an inbox or a ledger, unless it is in one of the texts in aside.
-func (o *office) wantEachDelivery(nodes []*Node, aside []string) {
+// wantEachDelivery checks that each node has every delivery in an inbox or a ledger, unless it is in o.aside.
+func (o *office) wantEachDelivery(nodes []*Node) {
 	o.T.Helper()
 	synctest.Wait()
 
 	for _, n := range nodes {
-		kept := textBelow(o.T, n.documents()) + strings.Join(aside, "")
+		kept := textBelow(o.T, n.documents()) + strings.Join(o.aside, "")
 		lost := slices.DeleteFunc(slices.Clone(o.deliveries), func(row string) bool { return strings.Contains(kept, row) })
 		if len(lost) > 0 {
 			o.T.Fatalf("%s lacks %d of %d deliveries, such as %q", n.Name, len(lost), len(o.deliveries), lost[0])

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/netip"
 	"runtime"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
@@ -117,11 +118,12 @@ func rawWebSocket(tb testing.TB, to string) (fd int) {
 func TestIdleWebSocketsNeedNoGoroutines(t *testing.T) {
 	n := testtier.Size(100, 1000)
 	p, open := idleWebSockets(t, n)
-	goroutines := runtime.NumGoroutine()
+	goroutines := occupiedGoroutines(t)
 	open(n)
 	// The goroutine that upgrades a connection ends only after the client has its response.
 	for end := time.Now().Add(hangLimit); ; time.Sleep(time.Millisecond) {
-		more, count := runtime.NumGoroutine()-goroutines, p.doors[1].sockets.count()
+		more := occupiedGoroutines(t) - goroutines
+		count := p.doors[1].sockets.count()
 		if more <= n/10 && count == warmWebSockets+n {
 			return
 		}
@@ -130,6 +132,23 @@ func TestIdleWebSocketsNeedNoGoroutines(t *testing.T) {
 				count, warmWebSockets+n, more)
 		}
 	}
+}
+
+// occupiedGoroutines counts the goroutines of this process, except those that a server keeps for its next connections. The size of
+// that pool is limited, but depends on how many handshakes have happened to overlap.
+func occupiedGoroutines(tb testing.TB) int {
+	var stacks strings.Builder
+	testkit.OK(tb, pprof.Lookup("goroutine").WriteTo(&stacks, 2))
+
+	n := 0
+	for stack := range strings.SplitSeq(stacks.String(), "\n\n") {
+		_, calls, _ := strings.Cut(stack, "\n")
+		innermost, _, _ := strings.Cut(calls, "\n")
+		if !strings.Contains(innermost, "/serve.(*workers).run(") {
+			n++
+		}
+	}
+	return n
 }
 
 // BenchmarkGoalIdleWebSocket checks that an idle cleartext WebSocket and its session take at most 1,450 bytes of heap.

@@ -40,8 +40,8 @@ func (s State) hiddenCauseWarnings(local bool) (out []api.Warning) {
 	return out
 }
 
-// coversCauses reports whether a warning has a timed silence. A silence does not record its cause, so it may have been meant for any of
-// them. One without a time would hide a new cause for as long as that lasts.
+// coversCauses reports whether a warning has a timed silence. A silence does not record its cause, so a timed one covers all causes.
+// A silence without an end does not, because it could hide a new cause for good.
 func (s State) coversCauses(id string) bool {
 	silence := s.View.Silence(id, s.Now)
 	return silence != nil && silence.Until != 0

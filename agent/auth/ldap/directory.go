@@ -50,7 +50,7 @@ type Directory struct {
 	down    atomic.Bool  // Watch has confirmed the failure
 	service serviceAccount
 
-	opaque atomic.Pointer[wire.Entry] // an account whose state the directory has withheld; see Warning
+	withheld atomic.Pointer[wire.Entry] // an account whose state the directory has withheld; see Warning
 }
 
 // New returns a Directory. It does not connect yet.
@@ -153,7 +153,7 @@ func (d *Directory) Watch(ctx context.Context) {
 		_, err := d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) { return nil, s.checkBase() })
 		d.down.Store(err != nil)
 	}
-	d.recheckOpaque(ctx)
+	d.recheckWithheld(ctx)
 }
 
 // Fault says why users cannot sign in, as a clause that anonymous users may read. It returns "" if no such fault is known.

@@ -85,13 +85,13 @@ func (s *session) accounts(conditions string) ([]*wire.Entry, error) {
 // noteControl remembers an account that fails checkControl. The user is still admitted, because a refusal would lock everyone out.
 func (s *session) noteControl(e *wire.Entry) {
 	if s.checkControl(e) != nil {
-		s.d.opaque.Store(e)
+		s.d.withheld.Store(e)
 	}
 }
 
-// recheckOpaque ends the Warning once the account is readable, is gone, or may no longer sign in.
-func (d *Directory) recheckOpaque(ctx context.Context) {
-	known := d.opaque.Load()
+// recheckWithheld ends the Warning once the account is readable, is gone, or may no longer sign in.
+func (d *Directory) recheckWithheld(ctx context.Context) {
+	known := d.withheld.Load()
 	if known == nil {
 		return
 	}
@@ -105,7 +105,7 @@ func (d *Directory) recheckOpaque(ctx context.Context) {
 		}
 
 		if err == nil && !isWithheld {
-			d.opaque.CompareAndSwap(known, nil)
+			d.withheld.CompareAndSwap(known, nil)
 		}
 		return nil, err
 	})
@@ -113,7 +113,7 @@ func (d *Directory) recheckOpaque(ctx context.Context) {
 
 // Warning describes a problem with which users can still sign in, for operators. It returns "" if there is none.
 func (d *Directory) Warning() string {
-	if e := d.opaque.Load(); e != nil {
+	if e := d.withheld.Load(); e != nil {
 		return withheldError(e).Error()
 	}
 	return ""

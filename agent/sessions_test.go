@@ -46,4 +46,13 @@ func TestExpiredCertificateHidesNoLaterOne(t *testing.T) {
 	if got := expired.notices(store); len(got) != 1 || got[0].About != "certificate old.example" {
 		t.Errorf("with one of the two left, the notices are %v, want that one's to stay", got)
 	}
+
+	now = oneExpired.Add(-2 * time.Hour) // as if both had been renewed
+	if got := expired.notices(store); len(got) > 0 {
+		t.Errorf("with none left, the notices are %v, want none", got)
+	}
+	now = oneExpired
+	if got := expired.notices(store); len(got) > 0 {
+		t.Errorf("with one expired again, the notices are %v, want none, as the first time", got)
+	}
 }

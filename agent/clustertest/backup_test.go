@@ -122,6 +122,14 @@ func TestGapsInOneLibrarysBackupHideNoneInTheNext(t *testing.T) {
 		if all["notice/n1/backup+gaps+first"].ID != "" || all["notice/n1/backup+gaps+second"].ID == "" {
 			t.Errorf("after the first library's repair, the warnings are %+v, want only the second's own to stay", all)
 		}
+
+		c.succeeds(n.putFile(t.Context(), "second", "lost", "written again"))
+		time.Sleep(5 * time.Minute)
+		for id := range warningsOf(n) {
+			if strings.HasPrefix(id, "notice/n1/backup+gaps") {
+				t.Errorf("after the repair of both libraries, there is the warning %s, want none about gaps", id)
+			}
+		}
 	})
 }
 

@@ -66,7 +66,7 @@ func TestDirectProgramsLoseNoDeliveryWithTheirNode(t *testing.T) {
 		},
 	}, func(o *office) {
 		time.Sleep(2 * time.Minute)
-		o.aside = o.asideWithWarning()
+		o.noteSetAside()
 		o.wantEachDelivery(o.Up())
 	})
 }
@@ -96,7 +96,7 @@ type office struct {
 	rng        *rand.Rand
 	plain      string
 	deliveries []string
-	aside      []string // what the finished rounds have set aside with a warning
+	aside      []string // the deliveries that were left only in files set aside with a warning
 
 	mu    sync.Mutex // orders the steps of all programs
 	steps int
@@ -307,15 +307,34 @@ func (o *office) asideWithWarning() (texts []string) {
 	return texts
 }
 
-// wantEachDelivery checks that each node has every delivery in an inbox or a ledger, unless it is in o.aside.
+// noteSetAside adds to o.aside the missing deliveries that were set aside with a warning. A ledger that was set aside also has rows
+// that the nodes still have, and a later round must not lose those.
+func (o *office) noteSetAside() {
+	synctest.Wait()
+
+	texts := strings.Join(o.asideWithWarning(), "")
+	for _, n := range o.Up() {
+		for _, row := range o.missingOn(n) {
+			if strings.Contains(texts, row) {
+				o.aside = append(o.aside, row)
+			}
+		}
+	}
+}
+
+// missingOn returns the deliveries that a node has in no inbox or ledger, and that are not in o.aside.
+func (o *office) missingOn(n *Node) []string {
+	kept := textBelow(o.T, n.documents()) + strings.Join(o.aside, "")
+	return slices.DeleteFunc(slices.Clone(o.deliveries), func(row string) bool { return strings.Contains(kept, row) })
+}
+
+// wantEachDelivery checks that no delivery is missing on the nodes.
 func (o *office) wantEachDelivery(nodes []*Node) {
 	o.T.Helper()
 	synctest.Wait()
 
 	for _, n := range nodes {
-		kept := textBelow(o.T, n.documents()) + strings.Join(o.aside, "")
-		lost := slices.DeleteFunc(slices.Clone(o.deliveries), func(row string) bool { return strings.Contains(kept, row) })
-		if len(lost) > 0 {
+		if lost := o.missingOn(n); len(lost) > 0 {
 			o.T.Fatalf("%s lacks %d of %d deliveries, such as %q", n.Name, len(lost), len(o.deliveries), lost[0])
 		}
 	}

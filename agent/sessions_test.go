@@ -53,6 +53,6 @@ func TestExpiredCertificateHidesNoLaterOne(t *testing.T) {
 	}
 	now = oneExpired
 	if got := expired.notices(store); len(got) > 0 {
-		t.Errorf("with one expired again, the notices are %v, want none, as the first time", got)
+		t.Errorf("with one expired again, the notices are %v, want none, because certificate_ends reports it", got)
 	}
 }

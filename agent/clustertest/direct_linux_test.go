@@ -96,7 +96,7 @@ type office struct {
 	rng        *rand.Rand
 	plain      string
 	deliveries []string
-	aside      []string // the deliveries that were left only in files set aside with a warning
+	aside      []string // the deliveries that a node lacks, but that were set aside with a warning
 
 	mu    sync.Mutex // orders the steps of all programs
 	steps int
@@ -307,11 +307,12 @@ func (o *office) asideWithWarning() (texts []string) {
 	return texts
 }
 
-// noteSetAside adds to o.aside the missing deliveries that were set aside with a warning. A ledger that was set aside also has rows
+// noteSetAside sets o.aside to the missing deliveries that were set aside with a warning. A ledger that was set aside also has rows
 // that the nodes still have, and a later round must not lose those.
 func (o *office) noteSetAside() {
 	synctest.Wait()
 
+	o.aside = nil // what an earlier round set aside must still be there, with its warning
 	texts := strings.Join(o.asideWithWarning(), "")
 	for _, n := range o.Up() {
 		for _, row := range o.missingOn(n) {

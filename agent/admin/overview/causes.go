@@ -41,7 +41,7 @@ func (s State) hiddenCauseWarnings(local bool) (out []api.Warning) {
 }
 
 // coversCauses reports whether a warning has a timed silence. A silence does not record its cause, so a timed one covers all causes.
-// A silence without an end does not, because it could hide a new cause for good.
+// A silence without an end does not, because it would hide a new cause for as long as that cause lasts.
 func (s State) coversCauses(id string) bool {
 	silence := s.View.Silence(id, s.Now)
 	return silence != nil && silence.Until != 0

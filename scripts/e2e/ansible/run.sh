@@ -168,7 +168,7 @@ reinstalled_first_machine() {
   expect "n1 is no node" fails is_node 1
 
   for n in 2 3 4; do guest "$n" sh -c 'systemctl start ssh && systemctl stop usher'; done
-  expect "n1 rejoins, although all agents were stopped" play -e replace_nodes=n1
+  expect "n1 rejoins, although all agents were stopped" play -e replace_nodes=n9,n1
   expect "there are no new secrets" test ! -e "$secrets"
   mv "$work/safe" "$secrets"
   one_cluster new.example
@@ -211,7 +211,7 @@ unmounted_disk() {
   expect "the playbook does not replace n3" refuses 'mount it.*replace_nodes=n3'
   expect "but does its work on the other machines" test "$(changed)" = n2
   expect "nor if another node is named" refuses 'mount it.*replace_nodes=n3' -e replace_nodes=n33
-  expect "nor if a list names another" refuses 'mount it.*replace_nodes=n3' -e '{"replace_nodes": ["n33"]}'
+  expect "nor if a list names another node" refuses 'mount it.*replace_nodes=n3' -e '{"replace_nodes": ["n33"]}'
   expect "it creates no token" diff "$work/tokens" <(ask 1 '.items[].id' join-token list)
 
   guest 3 mount --bind /disk /var/lib/usher

@@ -125,12 +125,52 @@ func TestGapsInOneLibrarysBackupHideNoneInTheNext(t *testing.T) {
 
 		c.succeeds(n.putFile(t.Context(), "second", "lost", "written again"))
 		time.Sleep(5 * time.Minute)
-		for id := range warningsOf(n) {
-			if strings.HasPrefix(id, "notice/n1/backup+gaps") {
-				t.Errorf("after the repair of both libraries, there is the warning %s, want none about gaps", id)
+		if got := gapNoticesOf(n); len(got) > 0 {
+			t.Errorf("after the repair of both libraries, the notices about gaps are %v, want none", got)
+		}
+	})
+}
+
+func TestNoticesOfGapsEndWithTheBackups(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, func(n *Node) { n.Config.SnapshotDir = t.TempDir() })
+		n := c.Node(1)
+		for _, library := range []string{"first", "second"} {
+			c.withLibrary(library)
+			c.succeeds(n.putFile(t.Context(), library, "lost", library))
+			testkit.OK(t, os.Remove(filepath.Join(n.Config.Library.Dir, library, "lost")))
+		}
+
+		for _, step := range []struct {
+			key, value string
+			notices    int // the common one, and one for each library
+		}{
+			{"snapshot.interval", "2m", 3},
+			{"snapshot.interval", "0s", 0},
+			{"snapshot.interval", "2m", 3},
+			{"cluster.hold", "true", 0},
+			{"cluster.hold", "false", 3},
+			{"snapshot.libraries", "none", 0},
+		} {
+			set(t, n, step.key, step.value)
+			time.Sleep(12 * time.Minute) // a node looks for gaps every ten minutes
+
+			if got := gapNoticesOf(n); len(got) != step.notices {
+				t.Errorf("with %s %s, the notices about gaps are %v, want %d", step.key, step.value, got, step.notices)
 			}
 		}
 	})
+}
+
+// gapNoticesOf returns the IDs of a node's notices about gaps in its backups.
+func gapNoticesOf(n *Node) (ids []string) {
+	for id := range warningsOf(n) {
+		if strings.HasPrefix(id, "notice/"+n.Name+"/backup+gaps") {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 func TestLostFileDoesNotStopTheBackupOfOthers(t *testing.T) {

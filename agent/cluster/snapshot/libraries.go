@@ -98,6 +98,13 @@ func (s *Saver) fillGaps(ctx context.Context, at time.Time) (err error) {
 	return err
 }
 
+// clearGapNotices ends all notices of fillGaps.
+func (s *Saver) clearGapNotices() {
+	s.Notices.Clear(gapsNotice)
+	s.Notices.Replace(s.gapNotices, nil, s.Now())
+	s.gapNotices = nil
+}
+
 // currentVersion returns the current version of the file in row. It returns false if row is nil or describes a deleted file.
 func currentVersion(row *fsm.File) (archive.File, bool) {
 	f, ok := row.Present()

@@ -99,7 +99,7 @@ func (s *Saver) saveIfDue(ctx context.Context) time.Duration {
 	if interval == 0 || s.View().Cached() || s.View().Cluster() == nil || fsm.ClusterHold.In(s.View()) {
 		s.dueSince.Store(nil)
 		s.setNotice(nil)
-		s.Notices.Clear(gapsNotice)
+		s.clearGapNotices()
 		return checkEvery
 	}
 	s.dueSince.CompareAndSwap(nil, new(s.Now()))

@@ -40,18 +40,22 @@ func (c *clusterWithEngines) openSessions(users int, path string) map[string]int
 func TestBurstOfUsersSpreadsEvenly(t *testing.T) {
 	t.Parallel()
 	users := testtier.Size(120, 5000)
-	least, most := users/3*85/100, users/3*115/100
+	// On a slow network, the doors decide on old counts, and chance moves a share by about three users. A share of 40 leaves too little
+	// room for that.
+	moreUsers := testtier.Size(600, 5000)
+
 	bursts := []struct {
 		name  string
+		users int
 		path  string
 		delay time.Duration // one-way latency of the network
 		wait  time.Duration // time to wait before the burst
 	}{
-		{"no delay", "/", 0, 2000 * time.Millisecond},
-		{"a network", "/", time.Millisecond, 2300 * time.Millisecond},
-		{"engines take their time", "/slow?ms=50", time.Millisecond, 2600 * time.Millisecond},
-		{"a slow network", "/slow?ms=20", 15 * time.Millisecond, 2100 * time.Millisecond},
-		{"slow engines, just before a report", "/slow?ms=900", time.Millisecond, 2990 * time.Millisecond},
+		{"no delay", users, "/", 0, 2000 * time.Millisecond},
+		{"a network", users, "/", time.Millisecond, 2300 * time.Millisecond},
+		{"engines take their time", users, "/slow?ms=50", time.Millisecond, 2600 * time.Millisecond},
+		{"a slow network", moreUsers, "/slow?ms=20", 15 * time.Millisecond, 2100 * time.Millisecond},
+		{"slow engines, just before a report", users, "/slow?ms=900", time.Millisecond, 2990 * time.Millisecond},
 	}
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterWithEngines(t, 3)
@@ -62,11 +66,14 @@ func TestBurstOfUsersSpreadsEvenly(t *testing.T) {
 			}
 			c.Net.SetDelay(x.delay)
 			time.Sleep(x.wait)
-			on := c.openSessions(users, x.path)
+			on := c.openSessions(x.users, x.path)
 			t.Logf("%s: %v", x.name, on)
+
+			least := x.users / 3 * 85 / 100
+			most := x.users / 3 * 115 / 100
 			for _, n := range c.nodes {
 				if got := on[n.Name]; got < least || got > most {
-					t.Errorf("%s: %s got %d of %d users, want %d to %d: %v", x.name, n.Name, got, users, least, most, on)
+					t.Errorf("%s: %s got %d of %d users, want %d to %d: %v", x.name, n.Name, got, x.users, least, most, on)
 				}
 			}
 		}

@@ -40,8 +40,8 @@ func (c *clusterWithEngines) openSessions(users int, path string) map[string]int
 func TestBurstOfUsersSpreadsEvenly(t *testing.T) {
 	t.Parallel()
 	users := testtier.Size(120, 5000)
-	// On a slow network, the doors decide on old counts, and chance moves a share by about three users. A share of 40 leaves too little
-	// room for that.
+	// On a slow network, the doors use outdated session counts, so an engine randomly gets about three users more or fewer than its share.
+	// With only 120 users, that deviation sometimes exceeds the limit of 15 %.
 	moreUsers := testtier.Size(600, 5000)
 
 	bursts := []struct {

@@ -4,9 +4,9 @@ package fsm
 // nodes support it.
 //
 // Levels up to 15 are released and must never change. Any change to what Apply decides, including a default, a limit or
-// the text of a rejection, must raise this constant to 16, and take effect only if the cluster is at that level.
+// the text of a rejection, must take effect only if the cluster is at level 16, which is not released yet.
 // Otherwise old and new nodes diverge during a rolling upgrade.
-const FeatureLevel = 15
+const FeatureLevel = 16
 
 // Each constant is the first feature level that has a feature. laterSpecs lists the levels of settings. A change that only affects
 // what agents send to each other has its constant beside that protocol.

@@ -418,6 +418,7 @@ var laterSpecs = map[uint32][]Spec{
 				"engine.identity passes groups."},
 	},
 	15: {},
+	16: {},
 }
 
 // applicationSettings lists the settings that an application can override, by the feature level that first allowed it. The lists of
@@ -450,6 +451,7 @@ var applicationSettings = map[uint32][]string{
 	13: {},
 	14: {"door.redirect_root", "door.url_header", "engine.certificate_authorities", "engine.certificate_names", "engine.identity_groups"},
 	15: {},
+	16: {},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

@@ -23,6 +23,7 @@ type Release struct {
 // All returns the releases, newest first. Users must be able to upgrade from each of them, one node at a time.
 func All() []Release {
 	return []Release{
+		{Commit: "a87ab654a7465cea6d6555f30345f43fbc776c5f", Level: 15},
 		{Commit: "5178b3c9375cf71dfe91905e302c2ddc24881318", Level: 15},
 		{Commit: "89be6025a125b016ea6cb31081c64f7dd2d6c87a", Level: 15},
 		{Commit: "8c84cfa47a8cbd176099153c4a98949bb0f60a04", Level: 14},

@@ -1,0 +1,25 @@
+package fsm
+
+import (
+	"path/filepath"
+	"testing"
+)
+
+// TestLevel16CommandsGiveTheirRecordedResults continues from the end of the log of level 15. Level 16 is not released, so -update
+// rewrites its files.
+//
+// For each change of a decision, send the command before toLevel, where the result must be that of level 15, and again after it.
+func TestLevel16CommandsGiveTheirRecordedResults(t *testing.T) {
+	r := newRecorder(t, filepath.Join("testdata", "level-16"))
+	r.next = 1 << 57 // Start above the command IDs that level 15 has used.
+	r.restore("../level-15/end.snapshot.gz")
+	r.now = r.f.View().At()
+	r.laterSettings(16)
+
+	r.toLevel(16)
+
+	r.laterSettings(16)
+	r.snapshot("end.snapshot.gz")
+	r.keep()
+	r.compare()
+}

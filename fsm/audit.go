@@ -183,6 +183,7 @@ func (t *Task) auditFields() []auditField {
 		{"paused", strconv.FormatBool(t.Paused)}, {"reason", t.Reason}, {"overlap", string(t.Overlap)}, {"missed", string(t.Missed)},
 		{"triggers", joined(t.Triggers, func(g Trigger) string { return g.String() })}, {"work", t.nonDefaultWork()}, {"spread", string(t.Spread)},
 		{"priority", strconv.Itoa(t.Priority)}, {"labels", strings.Join(t.Labels, ",")}, {"not_while", joined(t.NotWhile, Window.String)},
+		{"retry_delay", spanText(t.RetryDelay)},
 	}
 }
 

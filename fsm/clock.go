@@ -127,7 +127,11 @@ func (t *tx) restartWaits(to Stamp) {
 		case row.Retry == 0:
 			continue
 		default:
-			row.Retry = to + min(max(row.Retry-t.now, 0), Stamp(retryMax))
+			longest := retryMax
+			if task := get[*Task](t.txn, tableTasks, row.Task); task != nil {
+				longest = max(longest, task.RetryDelay)
+			}
+			row.Retry = to + min(max(row.Retry-t.now, 0), Stamp(longest))
 		}
 		t.put(tableOccurrences, &row)
 	}

@@ -76,7 +76,7 @@ func samples() []Command {
 		&ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: "n", Engine: "e"},
 		&StartOccurrence{OccurrenceID: id, Fence: 1, Node: "n"},
 		&RenewOccurrence{OccurrenceID: id, Fence: 1, Node: "n"},
-		&FinishOccurrence{id, 1, "n", true, true, 2, time.Second, "e", "o"},
+		&FinishOccurrence{id, 1, "n", true, true, 2, time.Second, "e", "o", false},
 		&LoseOccurrence{OccurrenceID: id, Fence: 1, Reason: "r"},
 		&SkipOccurrence{OccurrenceID: id, State: OccurrenceMissed, Reason: "r"},
 		&PutRule{Rule: Rule{Meta{1, 2}, "n", "App_*", "true", 3, "c", "b", 4, RuleRun}, If: 1},

@@ -18,6 +18,7 @@ func TestLevel16CommandsGiveTheirRecordedResults(t *testing.T) {
 
 	r.toLevel(16)
 
+	r.retries()
 	r.laterSettings(16)
 	r.snapshot("end.snapshot.gz")
 	r.keep()

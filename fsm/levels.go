@@ -77,6 +77,8 @@ const (
 	LevelOwnRoutes    = 15 // each door forwards its users to a shared engine itself
 	LevelDirectWrites = 15 // a task can be one more writer in writable libraries
 	LevelRefresh      = 15 // an app owns a task that runs its script
+
+	LevelRetries = 16 // tasks have a retry delay, and a call that was never sent can get further attempts
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

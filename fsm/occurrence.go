@@ -1,9 +1,12 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
 
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -121,7 +124,7 @@ const (
 	LeaseRenew = 10 * time.Second // how often the worker renews the lease
 	LeaseAbort = 20 * time.Second // the worker aborts this long after it sent the last acknowledged renewal
 	LeaseLost  = 45 * time.Second // the leader declares the attempt lost this long after the last renewal
-	// retryBase is the delay before the second attempt. It doubles with each further attempt, up to retryMax.
+	// retryBase is the delay before the second attempt, unless the task has its own. It doubles with each further attempt, up to retryMax.
 	retryBase = 2 * time.Second
 	retryMax  = 5 * time.Minute
 )
@@ -287,9 +290,31 @@ type FinishOccurrence struct {
 	Took      time.Duration
 	Error     string
 	Output    string
+
+	// From feature level 16:
+	Unsent bool // the call certainly never reached its server, so it gets UnsentAttempts even if the task has fewer
+}
+
+// UnsentAttempts is how often a call is tried, at least, while it does not reach its server.
+const UnsentAttempts = 3
+
+// CodecEncodeSelf implements codec.Selfer.
+func (c *FinishOccurrence) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, c, "Output") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (c *FinishOccurrence) CodecDecodeSelf(d *codec.Decoder) {
+	type plain FinishOccurrence
+	d.MustDecode((*plain)(c))
 }
 
 func (*FinishOccurrence) kind() Kind { return KindFinishOccurrence }
+
+func (c *FinishOccurrence) level() uint32 {
+	if c.Unsent {
+		return LevelRetries
+	}
+	return 0
+}
 
 // Sender implements NodeCommand.
 func (c *FinishOccurrence) Sender() string { return string(c.Node) }
@@ -305,7 +330,7 @@ func (c *FinishOccurrence) apply(t *tx) *Error {
 		t.end(row, OccurrenceSucceeded, "")
 		return nil
 	}
-	t.retryOrEnd(row, OccurrenceFailed, clip(c.Error, MaxOutputBytes), c.Permanent)
+	t.retryOrEnd(row, OccurrenceFailed, clip(c.Error, MaxOutputBytes), c.Permanent, c.Unsent)
 	return nil
 }
 
@@ -335,7 +360,10 @@ func (c *LoseOccurrence) apply(t *tx) *Error {
 	row := *old
 	row.Modified = t.rev
 	row.Retry = 0
-	t.retryOrEnd(&row, OccurrenceLost, clip(c.Reason, MaxOutputBytes), false)
+
+	// A node that has started an attempt may have sent its call.
+	unsent := old.State == OccurrenceClaimed && levelIn(t.txn) >= LevelRetries
+	t.retryOrEnd(&row, OccurrenceLost, clip(c.Reason, MaxOutputBytes), false, unsent)
 	return nil
 }
 
@@ -394,16 +422,17 @@ func (t *tx) checkFence(id OccurrenceID, fence uint64, node peer.ID, state Occur
 }
 
 // retryOrEnd ends an unsuccessful attempt. It schedules a retry or, if no attempts are left, ends the occurrence in the given
-// state.
-func (t *tx) retryOrEnd(row *Occurrence, state OccurrenceState, why string, permanent bool) {
+// state. The flags are those of FinishOccurrence.
+func (t *tx) retryOrEnd(row *Occurrence, state OccurrenceState, why string, permanent, unsent bool) {
 	if row.Cancel != "" {
 		t.end(row, OccurrenceCancelled, row.Cancel)
 		return
 	}
 	task := get[*Task](t.txn, tableTasks, row.Task)
 	tries := row.tries()
+	isSpared := unsent && tries < UnsentAttempts
 	// Claims that were lost before they started are not tries, so they have a separate limit.
-	if permanent || task == nil || tries >= task.Attempts || row.Attempt >= task.Attempts+maxUnstarted {
+	if permanent || task == nil || tries >= task.Attempts && !isSpared || row.Attempt >= task.Attempts+maxUnstarted {
 		t.end(row, state, why)
 		return
 	}
@@ -412,7 +441,7 @@ func (t *tx) retryOrEnd(row *Occurrence, state OccurrenceState, why string, perm
 	})
 	row.State, row.Error, row.Retry = OccurrencePending, why, t.now
 	if row.Started != 0 {
-		row.Retry = t.now.Add(min(retryBase<<min(tries-1, 16), retryMax))
+		row.Retry = t.now.Add(cmp.Or(task.RetryDelay, min(retryBase<<min(tries-1, 16), retryMax)))
 	}
 	t.put(tableOccurrences, row)
 }

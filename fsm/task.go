@@ -9,6 +9,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/hashicorp/go-msgpack/v2/codec"
+
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -42,7 +44,22 @@ type Task struct {
 	Priority int // lower goes first, 1 to 1000; 0 is DefaultPriority
 	Labels   []string
 	NotWhile []Window
+
+	// From feature level 16:
+	RetryDelay time.Duration // the pause between attempts; 0 for one that begins short and doubles
 }
+
+// CodecEncodeSelf implements codec.Selfer.
+func (t *Task) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, t, "NotWhile") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (t *Task) CodecDecodeSelf(d *codec.Decoder) {
+	type plain Task
+	d.MustDecode((*plain)(t))
+}
+
+// MaxRetryDelay is the longest Task.RetryDelay.
+const MaxRetryDelay = 24 * time.Hour
 
 // DefaultPriority is the priority of a task that specifies none.
 const DefaultPriority = 100
@@ -163,6 +180,8 @@ func checkTask(k *Task) *Error {
 		return refuse(CodeInvalid, "task %s: the cron expression or time zone is too long", k.Name)
 	case k.Attempts < 1 || k.Attempts > 100:
 		return refuse(CodeInvalid, "task %s: attempts %d: use 1 to 100", k.Name, k.Attempts)
+	case k.RetryDelay != 0 && (k.RetryDelay < time.Second || k.RetryDelay > MaxRetryDelay):
+		return refuse(CodeInvalid, "task %s: retry delay %s: use 1s to 24h", k.Name, k.RetryDelay)
 	case k.Timeout < time.Second || k.Timeout > 7*24*time.Hour:
 		return refuse(CodeInvalid, "task %s: timeout %s: use 1s to 168h", k.Name, k.Timeout)
 	case k.CatchUp < time.Second || k.CatchUp > 30*24*time.Hour:
@@ -298,6 +317,9 @@ func (c *PutTask) level() uint32 {
 		Meta: t.Meta, Name: t.Name, Document: t.Document, Engine: t.Engine, Tag: t.Tag, Cron: t.Cron, Every: t.Every, Zone: t.Zone,
 		Start: t.Start, Attempts: t.Attempts, Timeout: t.Timeout, CatchUp: t.CatchUp,
 		Paused: t.Paused, Reason: t.Reason, Cursor: t.Cursor, By: t.By,
+	}
+	if t.RetryDelay != 0 {
+		return LevelRetries
 	}
 	if !peer.ValidName(t.Name) {
 		return levelNames

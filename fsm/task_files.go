@@ -157,6 +157,8 @@ func (c *PutWritingTask) auditSummary() (string, string) {
 	return c.Task.Name, clip(c.Task.Work()+", "+c.Task.When()+", writes "+strings.Join(c.Writes, ", "), 256)
 }
 
+func (c *PutWritingTask) level() uint32 { return (&PutTask{Task: c.Task}).level() }
+
 func (c *PutWritingTask) apply(t *tx) *Error {
 	if err := checkTask(&c.Task); err != nil {
 		return err

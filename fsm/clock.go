@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"slices"
 	"time"
 )
 
@@ -96,12 +95,8 @@ func (t *tx) reopenSchedules(to Stamp) {
 // capSuccessTimes caps the upstream success times recorded in a task's triggers at the new time.
 func (t *tx) capSuccessTimes(task *Task, to Stamp) *Task {
 	for i := range task.Triggers {
-		met := slices.Clone(task.Triggers[i].Met)
-		for j := range met {
-			met[j] = min(met[j], to)
-		}
-		if !slices.Equal(met, task.Triggers[i].Met) {
-			task = t.setMet(task, i, met)
+		if g := &task.Triggers[i]; len(g.Met) > 0 {
+			task = t.setTrigger(task, i, g.cappedAt(to))
 		}
 	}
 	return task

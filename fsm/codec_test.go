@@ -30,7 +30,7 @@ func samples() []Command {
 		Meta: Meta{1, 2}, Name: "t", Document: "d", Engine: "e", Tag: "g", Cron: "* * * * *", Every: time.Second, Zone: "UTC",
 		Start: 3, Attempts: 4, Timeout: time.Minute, CatchUp: time.Hour, Paused: true, Reason: "r",
 		Cursor: 5, By: "b", Overlap: OverlapAllow, Missed: MissedAll,
-		Triggers: []Trigger{{TriggerAllOf, true, 1, 2, "c", time.Hour, []string{"a", "b"}, OccurrenceFailed, []Stamp{3, 0}}},
+		Triggers: []Trigger{{TriggerAllOf, true, 1, 2, "c", time.Hour, []string{"a", "b"}, OccurrenceFailed, []Stamp{3, 0}, Round{}}},
 		Action:   ActionHTTP, Call: Call{"GET", "u", []Pair{{"h", "v"}}, "b", []int{200}}, Program: "p",
 		Spread: SpreadAtOnce, Priority: 6, Labels: []string{"l"}, NotWhile: []Window{{"c", time.Hour}},
 	}
@@ -126,6 +126,7 @@ func samples() []Command {
 		&AddLogLibrary{},
 		&PutExpiringLibrary{PutLibrary{Name: "data", Mode: ModeFolder, Copies: 2, Least: 1}, []string{"*.db"}, time.Hour},
 		&ExtendLease{OccurrenceID: id, Fence: 1, Node: "n", By: 2},
+		&EndRound{Task: "t", Trigger: "all-of a b within 1h", Complete: 1},
 		&RecordDeployment{Node: "n", App: "sales", Revision: 3, Result: DeploymentStarted},
 		&PublishApps{Publication{Files: 1}, []Refresh{hourlyRefresh("sales")}},
 		&ExpireFiles{Library: "data", Paths: []string{"a"}},

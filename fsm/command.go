@@ -153,6 +153,7 @@ const (
 	KindPublishApps      Kind = 157
 
 	KindExtendLease Kind = 158
+	KindEndRound    Kind = 159
 
 	KindReplaceRecoveryKey Kind = 160
 
@@ -288,6 +289,7 @@ func kinds() map[Kind]info {
 		KindPublishApps:      {"app.publish", LevelRefresh, ByOperator, RoleAuthor, func() Command { return new(PublishApps) }},
 
 		KindExtendLease: {"occurrence.extend", levelLongLeases, ByAgent, "", func() Command { return new(ExtendLease) }},
+		KindEndRound:    {"task.end_round", levelRounds, ByLeader, "", func() Command { return new(EndRound) }},
 
 		KindPutReceiver:    {"receiver.put", levelAlerts, ByOperator, RoleAdmin, func() Command { return new(PutReceiver) }},
 		KindRemoveReceiver: {"receiver.remove", levelAlerts, ByOperator, RoleAdmin, func() Command { return new(RemoveReceiver) }},

@@ -15,10 +15,12 @@ func TestLevel16CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.restore("../level-15/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.laterSettings(16)
+	r.rounds("before")
 
 	r.toLevel(16)
 
 	r.retries()
+	r.rounds("after")
 	r.laterSettings(16)
 	r.snapshot("end.snapshot.gz")
 	r.keep()

@@ -79,6 +79,8 @@ const (
 	LevelRefresh      = 15 // an app owns a task that runs its script
 
 	LevelRetries = 16 // tasks have a retry delay, and a call that was never sent can get further attempts
+	levelRounds  = 16 // an all-of trigger waits for the runs of its round
+	levelOrdered = 16 // a failure is ordered among runs by a revision that snapshots keep
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

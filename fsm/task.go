@@ -379,7 +379,7 @@ func (t *tx) storeTask(is *Task, writes []string) {
 	row.Meta, row.By = t.changed(m), t.actor.String()
 	row.Triggers = slices.Clone(row.Triggers)
 	for i := range row.Triggers {
-		row.Triggers[i].Met = old.met(&row.Triggers[i])
+		row.Triggers[i].Met, row.Triggers[i].Round = old.progressOf(&row.Triggers[i])
 	}
 	row.Cursor = t.now
 	if row.Start == 0 {
@@ -401,18 +401,18 @@ func (t *tx) storeTask(is *Task, writes []string) {
 	t.updateContinuous(old, &row)
 }
 
-// met returns when each upstream task last succeeded, as recorded in the task's all-of trigger that has the same text as g. It returns
-// nil if t is nil or has no such trigger.
-func (t *Task) met(g *Trigger) []Stamp {
+// progressOf returns what the task's all-of trigger with the same text as g has recorded. It returns nothing if t is nil or has no such
+// trigger.
+func (t *Task) progressOf(g *Trigger) (met []Stamp, round Round) {
 	if t == nil || g.Kind != TriggerAllOf {
-		return nil
+		return nil, Round{}
 	}
 	for i := range t.Triggers {
 		if t.Triggers[i].String() == g.String() {
-			return t.Triggers[i].Met
+			return t.Triggers[i].Met, t.Triggers[i].Round
 		}
 	}
-	return nil
+	return nil, Round{}
 }
 
 // sameSchedule reports whether two versions of a task are due at the same times. A changed schedule starts now and does not catch

@@ -7,8 +7,8 @@ import (
 )
 
 // A task may wait for other tasks: its triggers "after" and "all-of" name them, and "continuous" waits for the
-// task's own run. The command that ends a run also creates the runs that waited for it, so a change of leader
-// neither loses one nor creates it twice.
+// task's own run. The command that ends a run also creates the runs that waited for it, or records the progress of an all-of trigger
+// (see Round), so a change of leader neither loses one nor creates it twice.
 
 // Upstream returns the distinct tasks that trigger this task when they end, sorted by name.
 func (t *Task) Upstream() []string {
@@ -72,43 +72,57 @@ func countsAs(o *Occurrence) OccurrenceState {
 }
 
 // upstreamEnded updates the triggers of task that wait for the task of o, which has ended with the result state. It creates a run for
-// each trigger that is now satisfied. An occurrence that never started satisfies no trigger.
+// each "after" trigger that is now satisfied. An occurrence that never started satisfies no trigger.
 func (t *tx) upstreamEnded(task *Task, o *Occurrence, state OccurrenceState) {
 	ran := state == OccurrenceSucceeded || state == OccurrenceFailed
-	for i := range task.Triggers {
-		g := &task.Triggers[i]
+	level := levelIn(t.txn)
+	for i, g := range task.Triggers {
 		at := slices.Index(g.Tasks, o.Task)
-		if at < 0 || !task.isActive(g, t.now) {
+		// A round that was complete in time is still decided after its trigger has expired, so it needs its results.
+		applies := task.isActive(&g, t.now) || g.Round.Awaits(o.ChainDue())
+		if at < 0 || !applies {
 			continue
 		}
+
 		switch {
-		case g.Kind == TriggerAfter && ran && (g.On == "" || g.On == state):
-			t.startDependent(task, CauseAfter, o.ID().String())
-		case g.Kind == TriggerAllOf && state == OccurrenceSucceeded:
-			met := slices.Clone(g.Met)
-			if len(met) != len(g.Tasks) {
-				met = make([]Stamp, len(g.Tasks))
+		case g.Kind == TriggerAfter:
+			if ran && (g.On == "" || g.On == state) {
+				t.startDependent(task, CauseAfter, o.ID().String(), o.ChainDue())
 			}
-			met[at] = t.now
-			if all := slices.Min(met); all != 0 && t.now <= all.Add(g.Every) {
-				t.startDependent(task, CauseAllOf, strings.Join(g.Tasks, ", "))
-				clear(met)
-			} else if all != 0 && levelIn(t.txn) >= LevelSteadyRuns {
-				t.missAllOf(task, g, met)
-			}
-			task = t.setMet(task, i, met)
-		case g.Kind == TriggerAllOf && at < len(g.Met) && g.Met[at] != 0 && levelIn(t.txn) >= levelSchedules:
-			met := slices.Clone(g.Met)
-			met[at] = 0 // The task's latest run did not succeed, so its earlier success no longer counts.
-			task = t.setMet(task, i, met)
+		case g.Kind != TriggerAllOf:
+		case state == OccurrenceSucceeded && level >= levelRounds:
+			task = t.setTrigger(task, i, g.withSuccess(at, o.ChainDue(), t.now))
+		case state == OccurrenceSucceeded:
+			task = t.setTrigger(task, i, t.succeedWithoutRounds(task, g, at))
+		case len(g.Met) > 0 && level >= levelSchedules:
+			task = t.setTrigger(task, i, g.withFailure(at))
 		}
 	}
 }
 
-// missAllOf records a missed run, because the tasks of an all-of trigger have succeeded too far apart. met holds when they did. Those
+// succeedWithoutRounds is withSuccess below levelRounds, where the trigger fires as soon as it has a success of each task.
+func (t *tx) succeedWithoutRounds(task *Task, g Trigger, at int) Trigger {
+	g.Met = slices.Clone(g.Met)
+	if len(g.Met) != len(g.Tasks) {
+		g.Met = make([]Stamp, len(g.Tasks))
+	}
+	g.Met[at] = t.now
+
+	switch first := slices.Min(g.Met); {
+	case first == 0:
+	case t.now <= first.Add(g.Every):
+		t.startDependent(task, CauseAllOf, strings.Join(g.Tasks, ", "), 0)
+		clear(g.Met)
+	case levelIn(t.txn) >= LevelSteadyRuns:
+		t.missAllOf(task, &g, t.now)
+	}
+	return g
+}
+
+// missAllOf records a missed run, because the tasks of an all-of trigger have succeeded too far apart. last is when the last did. Those
 // successes still count, so that running the earliest task again starts the run. An outdated success is reported only once.
-func (t *tx) missAllOf(task *Task, g *Trigger, met []Stamp) {
-	first := slices.Min(met)
+func (t *tx) missAllOf(task *Task, g *Trigger, last Stamp) {
+	first := slices.Min(g.Met)
 	isReport := func(o *Occurrence) bool {
 		return o.Cause == CauseAllOf && o.State == OccurrenceMissed && o.Created >= first
 	}
@@ -119,42 +133,52 @@ func (t *tx) missAllOf(task *Task, g *Trigger, met []Stamp) {
 	o := t.newUnscheduled(task.Name, t.now)
 	o.Cause, o.By = CauseAllOf, clip(strings.Join(g.Tasks, ", "), 2*MaxNameBytes)
 	t.end(o, OccurrenceMissed, fmt.Sprintf("all-of: task %s succeeded more than %s before task %s; run it again, or run this task manually",
-		g.Tasks[slices.Index(met, first)], shortDuration(g.Every), g.Tasks[slices.Index(met, t.now)]))
+		g.Tasks[slices.Index(g.Met, first)], shortDuration(g.Every), g.Tasks[slices.Index(g.Met, last)]))
 }
 
-// setMet stores which tasks a trigger has seen succeed, and when. It returns the task's new row.
-func (t *tx) setMet(task *Task, trigger int, met []Stamp) *Task {
+// setTrigger stores the progress of one of a task's triggers. It returns the task's new row.
+func (t *tx) setTrigger(task *Task, i int, g Trigger) *Task {
 	row := *task // Modified stays unchanged, so that this does not fail a client's compare-and-set
 	row.Triggers = slices.Clone(row.Triggers)
-	row.Triggers[trigger].Met = met
+	row.Triggers[i] = g
 	t.put(tableTasks, &row)
 	return &row
 }
 
-// startDependent creates a run triggered by another task. The run is recorded as skipped if the task is paused, or if an earlier
-// run triggered in this way has not started yet.
-func (t *tx) startDependent(task *Task, cause Cause, by string) {
+// startDependent creates a run triggered by another task, whose chain was due at origin. The run is recorded as skipped if the task is
+// paused, or if an earlier run triggered in this way has not started yet.
+func (t *tx) startDependent(task *Task, cause Cause, by string, origin Stamp) {
 	o := t.newUnscheduled(task.Name, t.now)
 	o.Cause, o.By = cause, clip(by, 2*MaxNameBytes)
-	why := ""
-	switch paused := SchedulerPause.In(viewOf(t.txn)); {
-	case task.Paused:
-		why = "the task is paused"
-	case paused != "":
-		why = "all tasks are paused: " + paused
-	default:
-		for _, other := range openOf(t.txn, task.Name) {
-			if other.State == OccurrencePending && other.Attempt == 0 &&
-				(other.Cause == CauseAfter || other.Cause == CauseAllOf) && other.Of == 0 {
-				why = fmt.Sprintf("the run that %s started has not begun", other.By)
-			}
+	if levelIn(t.txn) >= levelRounds {
+		o.Origin = origin
+	}
+
+	var waiting *Occurrence
+	for _, other := range openOf(t.txn, task.Name) {
+		isTriggered := other.Cause == CauseAfter || other.Cause == CauseAllOf
+		isUntouched := other.State == OccurrencePending && other.Attempt == 0 && other.Of == 0
+		if isTriggered && isUntouched {
+			waiting = other
 		}
 	}
-	if why != "" {
-		t.end(o, OccurrenceSkipped, why)
-		return
+
+	switch paused := SchedulerPause.In(viewOf(t.txn)); {
+	case task.Paused:
+		t.end(o, OccurrenceSkipped, "the task is paused")
+	case paused != "":
+		t.end(o, OccurrenceSkipped, "all tasks are paused: "+paused)
+	case waiting != nil:
+		// The waiting run now does the work of both, so a round that awaits either chain must await it.
+		if o.Origin != 0 && o.Origin < waiting.ChainDue() {
+			row := *waiting
+			row.Origin = o.Origin
+			t.put(tableOccurrences, &row)
+		}
+		t.end(o, OccurrenceSkipped, fmt.Sprintf("the run that %s started has not begun", waiting.By))
+	default:
+		t.put(tableOccurrences, o)
 	}
-	t.put(tableOccurrences, o)
 }
 
 // newUnscheduled returns a new occurrence outside the task's schedule. Task and due time form the key, so it uses the first unused

@@ -90,7 +90,7 @@ func (v View) failuresOfLastRun(task string) *Failures {
 	}
 
 	f := &Failures{Task: task}
-	f.add(failureOf(last, failedNodes(v.txn, last)))
+	f.add(failureOf(v.txn, last))
 	return f
 }
 
@@ -117,7 +117,7 @@ func (t *tx) recordResult(o *Occurrence) {
 	switch {
 	// One failed part is enough. Waiting for the others would hide it for as long as they take.
 	case o.State.Failed():
-		failure := failureOf(o, failedNodes(t.txn, o))
+		failure := failureOf(t.txn, o)
 		values := sortedValues(o.Values)
 		isRepetition := slices.ContainsFunc(row.Open, func(old Failure) bool { return slices.Equal(old.Values, values) })
 		if isRepetition { // A person who repeats an external run by hand has not broken the task's own schedule.
@@ -132,7 +132,7 @@ func (t *tx) recordResult(o *Occurrence) {
 		isFurtherPart := o.Of != 0 && row.Last.Of == o.Of
 		row.Replaced = run
 		if isSecond || isFurtherPart {
-			row.add(failureOf(o, failedNodes(t.txn, o)))
+			row.add(failureOf(t.txn, o))
 		}
 
 	case len(row.Open) == 0 && row.Replaced == 0: // There is nothing that a success could end.
@@ -169,15 +169,29 @@ func failedNodes(txn *memdb.Txn, o *Occurrence) (names []string) {
 	return sortedUnique(names)
 }
 
-func failureOf(o *Occurrence, nodes []string) Failure {
+func failureOf(txn *memdb.Txn, o *Occurrence) Failure {
 	f := Failure{
-		Due: o.Due, Of: o.Of, State: o.State, Node: cmp.Or(o.Node, o.Only.Node), Nodes: nodes,
+		Due: o.Due, Of: o.Of, State: o.State, Node: cmp.Or(o.Node, o.Only.Node), Nodes: failedNodes(txn, o),
 		Error: clip(o.Error, maxFailureError), Ended: o.Ended, First: o.Ended, Created: o.Meta.Created,
 	}
 	if o.Cause == CauseExternal {
 		f.Values = sortedValues(o.Values)
 	}
+
+	// Snapshots lose an occurrence's Meta.Created, because its own field Created hides that. Nodes would disagree about it.
+	if levelIn(txn) >= levelOrdered {
+		f.Created = o.firstRevision()
+	}
 	return f
+}
+
+// firstRevision returns the revision at which the run was requested or triggered, or else first claimed, or else recorded as missed.
+func (o *Occurrence) firstRevision() uint64 {
+	claimed := o.Fence
+	if len(o.History) > 0 {
+		claimed = o.History[0].Fence
+	}
+	return cmp.Or(o.Asked, claimed, o.Modified)
 }
 
 func sortedValues(values []Pair) []Pair {

@@ -7,6 +7,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/hashicorp/go-msgpack/v2/codec"
+
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/fsm/unicode15"
 )
@@ -26,6 +28,17 @@ type Trigger struct {
 	// Met is maintained by the state machine. For TriggerAllOf, it holds the latest success time of each of Tasks since the trigger
 	// last fired.
 	Met []Stamp
+
+	Round Round // maintained by the state machine for TriggerAllOf, from feature level 16
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (g *Trigger) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, g, "Met") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (g *Trigger) CodecDecodeSelf(d *codec.Decoder) {
+	type plain Trigger
+	d.MustDecode((*plain)(g))
 }
 
 // TriggerKind is what a trigger waits for.

@@ -47,7 +47,7 @@ func TestPlanSerializesRunsThatWriteSameFile(t *testing.T) {
 			[]string{"wake at 20s"}},
 		{"the other one runs for too long", roundAt(20).task("t", 15, func(t *fsm.Task) { t.Every = fsm.LeaseLost }).task("u", 0).
 			open("t", 15, fsm.OccurrenceClaimed).files(same), []string{
-			"missed u@10: run-latest: " + still + " until 2026-03-01T00:00:20Z was due", "wake at 30s",
+			"missed u@10: run-latest: waited until 2026-03-01T00:00:20Z was due: " + still, "wake at 30s",
 		}},
 		{"a claim of the other one is in flight", roundAt(10).task("t", 0).task("u", 0).files(same).
 			with(func(in *input) { in.Busy = map[string]bool{"t": true} }), []string{"wake at 20s"}},
@@ -61,7 +61,7 @@ func TestPlanSerializesRunsThatWriteSameFile(t *testing.T) {
 		}},
 		{"no node has a copy", roundAt(65).task("t", 0, func(t *fsm.Task) { t.Every, t.CatchUp = 60*1e9, 5*1e9 }).files(same).
 			with(func(in *input) { in.Files.Libraries[0].Carriers = nil }), []string{
-			"missed t@60: no eligible node has a replica of library docs that is healthy for 5s", "wake at 2m0s",
+			"missed t@60: waited 5s: no eligible node has a replica of library docs that is healthy", "wake at 2m0s",
 		}},
 	})
 }
@@ -87,7 +87,7 @@ func TestPlanPlacesDependentRunWhereItsFilesAre(t *testing.T) {
 			with(func(in *input) { in.Files.Libraries[0].Carriers[1].Complete = 60 }), []string{"claim t@10 attempt 1 on b/builtin"}},
 		{"no node has them yet", begin(11).files(nil, wrote()), []string{"wake at 1m10s"}},
 		{"no node gets them", begin(70).files(nil, wrote()), []string{
-			"missed t@10: attempt 1: no eligible node has docs/a.qvd and 2 more, which task load wrote for 1m0s",
+			"missed t@10: attempt 1: waited 1m0s: no eligible node has docs/a.qvd and 2 more, which task load wrote",
 		}},
 		{"the node that has them has failed", begin(11).files(nil, wrote(2)).
 			with(func(in *input) { in.Peers[1].Status = peer.StatusFailed }), []string{"wake at 1m10s"}},

@@ -63,7 +63,11 @@ func (m *model) plan() {
 		for _, b := range out.Batches {
 			for _, cmd := range b.Commands {
 				m.note("plan %T %+v", cmd, cmd)
-				if res := m.do(cmd); res.Code != "" {
+				res := m.do(cmd)
+				// An earlier batch may have recorded a predecessor as missed, which withdraws its success.
+				_, endsRound := cmd.(*fsm.EndRound)
+				isWithdrawn := endsRound && len(out.Batches) > 1 && res.Code == fsm.CodeConflict
+				if res.Code != "" && !isWithdrawn {
 					m.fail("the state rejected the planned %T %+v: %s; want it accepted", cmd, cmd, res.Message)
 				}
 			}

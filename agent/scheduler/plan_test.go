@@ -183,11 +183,11 @@ func TestPlanRecordsMissedRunsWithReason(t *testing.T) {
 			"wake at 1m26s",
 		}},
 		{"no node, the next one is due", roundAt(20).task("t", 0).with(nobody), []string{
-			"missed t@10: run-latest: " + drainedWhy + " until 2026-03-01T00:00:20Z was due", "wake at 30s",
+			"missed t@10: run-latest: waited until 2026-03-01T00:00:20Z was due: " + drainedWhy, "wake at 30s",
 		}},
 		{"no node for too long", roundAt(86).
 			task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 6 * time.Second }).with(nobody), []string{
-			"missed t@80: " + drainedWhy + " for 6s", "wake at 2m40s",
+			"missed t@80: waited 6s: " + drainedWhy, "wake at 2m40s",
 		}},
 		{"all nodes busy", roundAt(15).task("t", 0).task("u", 10).task("v", 10).
 			open("u", 10, fsm.OccurrenceStarted).open("v", 10, fsm.OccurrenceStarted, func(o *fsm.Occurrence) { o.Node = "b" }).
@@ -195,13 +195,13 @@ func TestPlanRecordsMissedRunsWithReason(t *testing.T) {
 		{"busy is a reason", roundAt(75).task("t", 0, func(t *fsm.Task) { t.Every = 70 * time.Second; t.CatchUp = 5 * time.Second }).
 			open("u", 70, fsm.OccurrenceStarted).open("v", 70, fsm.OccurrenceStarted, func(o *fsm.Occurrence) { o.Node = "b" }).
 			with(func(in *input) { in.Parallel = 1 }), []string{
-			"missed t@70: all eligible nodes are busy; see scheduler.parallel for 5s", "wake at 1m55s",
+			"missed t@70: waited 5s: all eligible nodes are busy; see scheduler.parallel", "wake at 1m55s",
 		}},
 		{"what is missing is a reason, also while all nodes are busy", roundAt(75).
 			task("t", 0, func(t *fsm.Task) { t.Every, t.CatchUp, t.Engine = 70*time.Second, 5*time.Second, "none" }).
 			open("u", 70, fsm.OccurrenceStarted).open("v", 70, fsm.OccurrenceStarted, func(o *fsm.Occurrence) { o.Node = "b" }).
 			with(func(in *input) { in.Parallel = 1 }), []string{
-			`missed t@70: no node can run the task (a: has no engine "none") for 5s`, "wake at 1m55s",
+			`missed t@70: waited 5s: no node can run the task (a: has no engine "none")`, "wake at 1m55s",
 		}},
 	})
 }
@@ -233,7 +233,7 @@ func TestPlanHandlesRetriesOverlapsAndExpiredLeases(t *testing.T) {
 		{"retry of a paused task", roundAt(15).task("t", 10, func(t *fsm.Task) { t.Paused = true }).
 			open("t", 10, fsm.OccurrencePending, retry(12)), nil},
 		{"retry finds no node in time", roundAt(85).task("t", 80).open("t", 10, fsm.OccurrencePending, retry(25)).with(nobody), []string{
-			"missed t@10: attempt 2: " + drainedWhy + " for 1m0s", "wake at 1m30s",
+			"missed t@10: attempt 2: waited 1m0s: " + drainedWhy, "wake at 1m30s",
 		}},
 		{"by hand", roundAt(15).task("t", 10).open("t", 12, fsm.OccurrencePending, manual), []string{"claim t@12 attempt 1 on a/builtin"}},
 		{"by hand waits behind a run", roundAt(115).task("t", 110).open("t", 12, fsm.OccurrencePending, manual).
@@ -241,17 +241,17 @@ func TestPlanHandlesRetriesOverlapsAndExpiredLeases(t *testing.T) {
 		{"by hand after a long wait", roundAt(115).task("t", 110).open("t", 12, fsm.OccurrencePending, manual),
 			[]string{"claim t@12 attempt 1 on a/builtin"}},
 		{"by hand and no node", roundAt(115).task("t", 110).open("t", 12, fsm.OccurrencePending, manual).with(nobody), []string{
-			"missed t@12: attempt 1: " + drainedWhy + " for 1m0s", "wake at 2m0s",
+			"missed t@12: attempt 1: waited 1m0s: " + drainedWhy, "wake at 2m0s",
 		}},
 		{"overlap with a run by hand", roundAt(20).task("t", 10).open("t", 12, fsm.OccurrenceStarted, ran), []string{"wake at 30s"}},
 		{"overlap with a run by hand for too long", roundAt(80).task("t", 10, func(t *fsm.Task) { t.CatchUp = 5 * time.Second }).
 			open("t", 75, fsm.OccurrenceStarted, ran), []string{
-			"missed t@20: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@30: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@40: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@50: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@60: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@70: the run requested at 2026-03-01T00:01:15Z is still started for 5s", "wake at 1m25s",
+			"missed t@20: waited 5s: the run requested at 2026-03-01T00:01:15Z is still started",
+			"missed t@30: waited 5s: the run requested at 2026-03-01T00:01:15Z is still started",
+			"missed t@40: waited 5s: the run requested at 2026-03-01T00:01:15Z is still started",
+			"missed t@50: waited 5s: the run requested at 2026-03-01T00:01:15Z is still started",
+			"missed t@60: waited 5s: the run requested at 2026-03-01T00:01:15Z is still started",
+			"missed t@70: waited 5s: the run requested at 2026-03-01T00:01:15Z is still started", "wake at 1m25s",
 		}},
 		{"lease holds", roundAt(54).open("t", 10, fsm.OccurrenceStarted), []string{"wake at 55s"}},
 		{"lease is over", roundAt(55).task("t", 50).open("t", 10, fsm.OccurrenceStarted),
@@ -443,12 +443,12 @@ func TestPlanHandlesBlockedPartsOfSpreadRuns(t *testing.T) {
 			open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin")), []string{"wake at 20s"}},
 		{"its node is gone, and the next time has come", roundAt(20).task("t", 10, spread).with(goneB).
 			open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin")), []string{
-			"missed t@10: attempt 1: no node can run the task (b: is failed) until 2026-03-01T00:00:20Z was due", "spread t@20: a/builtin",
+			"missed t@10: attempt 1: waited until 2026-03-01T00:00:20Z was due: no node can run the task (b: is failed)", "spread t@20: a/builtin",
 		}},
 		{"its node is gone, and the next time comes when it has ended", roundAt(40).task("t", 40, spread).with(goneB).
 			open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin"), func(o *fsm.Occurrence) {
 				o.Manual, o.Cause = true, fsm.CauseContinuous
-			}), []string{"missed t@10: attempt 1: no node can run the task (b: is failed) for 30s", "wake at 50s"}},
+			}), []string{"missed t@10: attempt 1: waited 30s: no node can run the task (b: is failed)", "wake at 50s"}},
 		{"those before have not begun", roundAt(20).task("t", 10, allows).with(busy).
 			open("t", 10, fsm.OccurrencePending, part(10, "a", "builtin")), []string{"wake at 30s"}},
 		{"those before have not begun, and another is asked for", roundAt(12).task("t", 10, allows).with(busy).
@@ -472,7 +472,7 @@ func TestTimeBlockedDoesNotCountAsWaitingForNode(t *testing.T) {
 		return func(in *input) { in.Ended = func(string) time.Time { return at(s).Time() } }
 	}
 	missed := func(due int) string {
-		return fmt.Sprintf("missed t@%d: attempt 1: %s for 1m0s", due, errBusyTasks)
+		return fmt.Sprintf("missed t@%d: attempt 1: waited 1m0s: %s", due, errBusyTasks)
 	}
 	runPlans(t, []planCase{
 		{"made in a window", roundAt(361).task("t", 0, quiet).with(busy).open("t", 100, fsm.OccurrencePending, made(fsm.CauseAfter)),
@@ -604,7 +604,7 @@ func TestPlanRespectsSpreadingOfferedProgramsRulesAndRunLimits(t *testing.T) {
 			in.Parallel = 1
 			in.Claiming = map[fsm.Place]int{{Node: "a"}: 1, {Node: "b"}: 1}
 		}), []string{
-			"missed t@10: " + errBusyTasks.Error() + " for 5s", "wake at 20s",
+			"missed t@10: waited 5s: " + errBusyTasks.Error(), "wake at 20s",
 		}},
 	})
 }

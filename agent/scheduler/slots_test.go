@@ -20,9 +20,9 @@ func TestSecondTaskWaitsForALongOneOnlyIfTheyShareASlot(t *testing.T) {
 		{13, "call call", "parallel_commands=1", "31m0s"},
 		{13, "reload call", "parallel_commands=64 parallel=1", "31m0s"},
 		{13, "call call", "", "31m0s"},
-		{13, "call call", "queue_limit=30m", "see scheduler.parallel_commands for 30m0s"},
-		{13, "call call", "queue_limit=30m parallel=1", "see scheduler.parallel for 30m0s"},
-		{12, "reload reload", "", "see scheduler.parallel for 30m0s"},
+		{13, "call call", "queue_limit=30m", "waited 30m0s: all eligible nodes are busy; see scheduler.parallel_commands"},
+		{13, "call call", "queue_limit=30m parallel=1", "waited 30m0s: all eligible nodes are busy; see scheduler.parallel"},
+		{12, "reload reload", "", "waited 30m0s: all eligible nodes are busy; see scheduler.parallel"},
 	} {
 		t.Run(tt.tasks+" "+tt.settings, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {

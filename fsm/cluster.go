@@ -144,14 +144,22 @@ func (c *RaiseFeatureLevel) apply(t *tx) *Error {
 			return refuse(CodeFeature, "node %s knows feature level %d only: upgrade it first", n.Name, n.FeatureLevel)
 		}
 	}
-	row := *old
-	row.FeatureLevel, row.Modified = c.To, t.rev
+	t.migrate(c.To)
+	return nil
+}
+
+// migrate raises the cluster to a higher feature level, and converts the rows that the levels in between store differently. Both an
+// upgrade and a restore call it, so every such conversion belongs here.
+func (t *tx) migrate(to uint32) {
+	row := *t.cluster()
+	from := row.FeatureLevel
+	row.FeatureLevel, row.Modified = to, t.rev
 	t.put(tableCluster, &row)
-	if old.FeatureLevel < LevelAffinity && c.To >= LevelAffinity {
+
+	if from < LevelAffinity && to >= LevelAffinity {
 		addAffinities(t)
 	}
-	if old.FeatureLevel < LevelFailures && c.To >= LevelFailures {
+	if from < LevelFailures && to >= LevelFailures {
 		t.storeFailures()
 	}
-	return nil
 }

@@ -620,7 +620,7 @@ func (t *tx) quarantineOf(a *Assignment, now Stamp) time.Duration {
 	return a.quarantine(l != nil && l.Owned(now).Tokens > 0, t.cluster().FeatureLevel >= levelClock, now)
 }
 
-// emptySeats removes all sessions from their seats and resets the lease counters. The caller has deleted the leases.
+// emptySeats removes all sessions from their seats and resets the lease counters. The caller must delete the leases.
 func (t *tx) emptySeats() {
 	old := get[*SeatCount](t.txn, tableSeatCount, tableSeatCount)
 	if old == nil {

@@ -429,17 +429,30 @@ const ReasonRestored = "paused after a restore: the task may have run since the 
 // MoveToNewCluster turns a state read from a snapshot into the state of a new cluster. first initializes the new cluster and
 // contains all of its secrets. Settings, tasks with their history, API tokens and the audit log are kept. Nodes, join tokens, keys
 // and sessions' seats are deleted, as are secrets and secret settings that first does not contain. The nodes' configuration is
-// kept for their names; see FormerNode. The tasks named in hold are paused with ReasonRestored.
+// kept for their names; see FormerNode. The tasks named in hold are paused with ReasonRestored. An older state is migrated to the
+// feature level of the first node, as in an upgrade.
 func (f *FSM) MoveToNewCluster(first *InitCluster, now Stamp, by Actor, hold ...string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	until := f.rev
 	return f.changeOffline(now, by, func(t *tx) error {
+		old := t.cluster()
+		if old == nil {
+			return ErrNoState
+		}
+
+		// These steps read the feature level and the nodes' names, so they run before the old cluster's rows are deleted.
+		if first.Node.FeatureLevel > old.FeatureLevel {
+			t.migrate(first.Node.FeatureLevel)
+		}
+		t.emptySeats()
+		t.noteRestore(until)
+
 		var former []Node
 		for _, n := range all[*Node](t.txn, tableNodes) {
 			former = append(former, t.atRest(n))
+			t.dropEngines(n.ID)
 		}
-		old := t.cluster()
 		for _, name := range []string{
 			tableCluster, tableNodes, tableDrains, tableRestarts, tableRemoved, tableJoinTokens, tableDataKeys,
 			tableSecrets, tableUses, tableAuthority, tableCredentials,
@@ -455,14 +468,11 @@ func (f *FSM) MoveToNewCluster(first *InitCluster, now Stamp, by Actor, hold ...
 				t.del(tableSettings, s)
 			}
 		}
-		t.emptySeats()
-		t.noteRestore(until)
+
 		if err := first.apply(t); err != nil {
 			return err
 		}
-		if old != nil {
-			t.keepFormer(former, old.UUID)
-		}
+		t.keepFormer(former, old.UUID)
 		self := *get[*Node](t.txn, tableNodes, string(first.Node.ID))
 		state, reason := self.State, self.StateReason
 		t.inheritFormer(&self)

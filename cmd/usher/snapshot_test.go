@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/backup"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -26,13 +27,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// saved returns a snapshot as an agent would send it, and its recovery key.
-func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
+// saved returns a snapshot as an agent would send it, and its recovery key. The state ends with the commands in more.
+func saved(t *testing.T, more ...fsm.Command) ([]byte, pki.RecoveryKey) {
 	t.Helper()
 	key, err := pki.NewRecoveryKey(rand.Reader)
 	testkit.OK(t, err)
 	f := fsm.New(fsm.Options{})
-	for i, cmd := range []fsm.Command{
+	for i, cmd := range append([]fsm.Command{
 		&fsm.InitCluster{
 			UUID: "7f3c", Name: "prod", Node: fsm.Node{ID: id1, Name: "bi-1", Class: peer.ClassServer, Weight: 100},
 			JoinToken: fsm.JoinToken{ID: "jjjjjjjj"}, Token: fsm.Token{ID: "tttttttt"},
@@ -47,7 +48,7 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 			Name: "weekly", Document: "sales", Every: 168 * time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Hour,
 		}},
 		&fsm.PauseTask{Name: "weekly", Paused: true, Reason: "year end"},
-	} {
+	}, more...) {
 		b, err := fsm.Encode(cmd)
 		testkit.OK(t, err)
 		entry, err := fsm.EncodeEntry(fsm.Entry{
@@ -80,6 +81,70 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 	return b.Bytes(), key
 }
 
+// secretWithoutKey makes a snapshot from saved unrestorable, because such a snapshot holds no data keys.
+func secretWithoutKey() fsm.Command {
+	return &fsm.PutSecret{Name: "cookie-key/0001", KeyID: 1, Sealed: []byte("s")}
+}
+
+func TestInspectWithTheKeyRejectsAReadableSnapshotThatDoesNotRestore(t *testing.T) {
+	whole, key := saved(t, secretWithoutKey())
+	file, keyFile := filepath.Join(t.TempDir(), "snapshot"), filepath.Join(t.TempDir(), "key")
+	testkit.OK(t, errors.Join(os.WriteFile(file, whole, 0o600), os.WriteFile(keyFile, []byte(key.Reveal()), 0o600)))
+	f := newFixture(t)
+
+	code, stdout, _ := f.Do("snapshot", "inspect", file, "--output", "json")
+	if code != command.ExitDone || !strings.Contains(stdout, `"verified": "checksums"`) {
+		t.Errorf("inspect without the key: exit %d, %s; want 0, and only checksums verified", code, stdout)
+	}
+	code, _, stderr := f.Do("snapshot", "inspect", file, "--recovery-key-file", keyFile)
+	if code != command.ExitFailed || !strings.Contains(stderr, "cookie-key/0001") {
+		t.Errorf("inspect with the key: exit %d, %s; want a failure that names the secret", code, stderr)
+	}
+}
+
+func TestPanicInATrialRestoreIsAnError(t *testing.T) {
+	whole, key := saved(t)
+	_, err := setup.TryRestore(bytes.NewReader(whole), key, func() time.Time { panic("a bug") })
+	if !errors.Is(err, setup.ErrRestorePanic) {
+		t.Errorf("TryRestore() = %v, want ErrRestorePanic", err)
+	}
+}
+
+func TestFailedRestoreLeavesNoPartOfANode(t *testing.T) {
+	for name, tt := range map[string]struct {
+		more    []fsm.Command
+		now     func() time.Time
+		blocked string // a file that cannot be written
+	}{
+		"unrestorable snapshot": {more: []fsm.Command{secretWithoutKey()}, now: time.Now},
+		"panic":                 {now: func() time.Time { panic("a bug") }},
+		"failed write":          {now: time.Now, blocked: datadir.Authorities},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var cfg config.Config
+			cfg.DataDir, cfg.Node.Name = filepath.Join(t.TempDir(), "data"), "n1"
+			cfg.Cluster.Bind, cfg.API.Listen = "127.0.0.1:14747", "127.0.0.1:14748"
+			if tt.blocked != "" {
+				testkit.OK(t, os.MkdirAll(filepath.Join(cfg.DataDir, tt.blocked, "in the way"), 0o700))
+			}
+
+			whole, key := saved(t, tt.more...)
+			_, err := setup.Restore(t.Context(), cfg, setup.RestoreOptions{From: bytes.NewReader(whole), Key: key, Now: tt.now})
+			if err == nil {
+				t.Fatal("Restore() succeeded, want an error")
+			}
+			left, err := os.ReadDir(cfg.DataDir)
+			if err != nil || len(left) != 1 || left[0].Name() != datadir.Lock {
+				t.Errorf("the data directory has %v (%v), want only the lock file", left, err)
+			}
+
+			whole, key = saved(t)
+			_, err = setup.Restore(t.Context(), cfg, setup.RestoreOptions{From: bytes.NewReader(whole), Key: key, Now: time.Now})
+			testkit.OK(t, err)
+		})
+	}
+}
+
 func TestSnapshotCanBeSavedInspectedAndRestored(t *testing.T) {
 	whole, key := saved(t)
 	other, err := pki.NewRecoveryKey(rand.Reader)
@@ -110,6 +175,7 @@ func TestSnapshotCanBeSavedInspectedAndRestored(t *testing.T) {
 		{"snapshot", "save", file},
 		{"snapshot", "save", file, "--force", "--stale", "--output", "json"},
 		{"snapshot", "inspect", file},
+		{"snapshot", "inspect", file, "--recovery-key-file", keyFile},
 		{"snapshot", "inspect", file, "--recovery-key-file", keyFile, "--output", "json"},
 		{"snapshot", "inspect", file, "--recovery-key-file", otherFile},
 		{"snapshot", "inspect", damaged},

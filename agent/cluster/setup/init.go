@@ -86,7 +86,11 @@ func create(cfg config.Config, clusterName string, now func() time.Time, showKey
 		return InitResult{}, err
 	}
 	defer lock.Close()
-	f, err := generateCluster(dir, clusterName, now())
+	pending, err := dir.Prepare("", now())
+	if err != nil {
+		return InitResult{}, fmt.Errorf("init: %w", err)
+	}
+	f, err := generateCluster(pending, clusterName, now())
 	if err != nil {
 		return InitResult{}, fmt.Errorf("init: %w", err)
 	}
@@ -139,12 +143,9 @@ type newCluster struct {
 	tokenName      string // name of the admin token
 }
 
-func generateCluster(dir *pki.Dir, name string, now time.Time) (*newCluster, error) {
-	f := &newCluster{name: name, tokenName: "first-admin"}
+func generateCluster(first pki.Pending, name string, now time.Time) (*newCluster, error) {
+	f := &newCluster{name: name, pending: first, tokenName: "first-admin"}
 	var err error
-	if f.pending, err = dir.Prepare("", now); err != nil {
-		return nil, err
-	}
 	if f.uuid, err = pki.NewUUID(rand.Reader); err != nil {
 		return nil, err
 	}
@@ -219,8 +220,14 @@ func (f *newCluster) command(now time.Time) (*fsm.InitCluster, error) {
 }
 
 // write saves the initial state and then the identity. The identity comes last, because the directory does not count as a node
-// until it exists.
-func (f *newCluster) write(dataDir string, dir *pki.Dir, state *fsm.Snapshot) error {
+// until it exists. If write fails, it removes the new node's files.
+func (f *newCluster) write(dataDir string, dir *pki.Dir, state *fsm.Snapshot) (err error) {
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, removeNewNode(dataDir))
+		}
+	}()
+
 	raftDir := filepath.Join(dataDir, datadir.Raft)
 	// An interrupted attempt may have left this directory behind.
 	if err := os.RemoveAll(raftDir); err != nil {
@@ -234,6 +241,18 @@ func (f *newCluster) write(dataDir string, dir *pki.Dir, state *fsm.Snapshot) er
 		return err
 	}
 	return dir.Save(f.identity)
+}
+
+// removeNewNode removes the files of a node that could not be written completely, beginning with the one that makes it a node.
+func removeNewNode(dataDir string) error {
+	for _, name := range []string{
+		datadir.Certificate, datadir.Raft, datadir.ConsoleLink, datadir.Authorities, datadir.SealKey, datadir.NodeKey, datadir.NodeID,
+	} {
+		if err := os.RemoveAll(filepath.Join(dataDir, name)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // firstSettings returns the settings that a new cluster gets instead of their defaults. Those defaults exist only for

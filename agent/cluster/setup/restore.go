@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,12 +9,16 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/cluster/backup"
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
 )
+
+// ErrRestorePanic means that a restore or a trial restore panicked, which is a bug in usher.
+var ErrRestorePanic = errors.New("this version of usher cannot restore the snapshot because of an internal error")
 
 // RestoreOptions holds the parameters of Restore.
 type RestoreOptions struct {
@@ -38,45 +43,86 @@ func Restore(_ context.Context, cfg config.Config, o RestoreOptions) (InitResult
 	if err != nil {
 		return InitResult{}, config.Permanent(err)
 	}
-	s, err := snapshot.Open(o.From, o.Key)
+
+	c, err := restoreInMemory(o, cfg.Node.Name, advertise)
 	if err != nil {
 		return InitResult{}, fmt.Errorf("restore: %w", err)
 	}
-	old := s.State.View().Cluster()
-	if old == nil {
-		return InitResult{}, fmt.Errorf("restore: %w", fsm.ErrNoState)
-	}
-	if o.ClusterName == "" {
-		o.ClusterName = old.Name
-	}
-	now := o.Now()
-	f, err := generateCluster(dir, o.ClusterName, now)
+
+	link, err := generateLink(cfg, c.at)
 	if err != nil {
 		return InitResult{}, fmt.Errorf("restore: %w", err)
 	}
-	f.node.Name, f.node.Addr = cfg.Node.Name, advertise
-	f.recoveryPublic, f.tokenName = old.RecoveryPublic, "restored-"+strings.ToLower(now.UTC().Format("20060102t150405"))
-	held := scheduler.Repeats(s.State.View(), now)
-	state, err := f.stateFrom(s, o, now, held)
-	if err != nil {
+	if err := c.write(cfg.DataDir, dir, c.state); err != nil {
 		return InitResult{}, fmt.Errorf("restore: %w", err)
 	}
-	link, err := generateLink(cfg, now)
-	if err != nil {
-		return InitResult{}, fmt.Errorf("restore: %w", err)
-	}
-	if err := f.write(cfg.DataDir, dir, state); err != nil {
-		return InitResult{}, fmt.Errorf("restore: %w", err)
-	}
-	r := f.result(cfg.DataDir, now)
-	r.ConsoleLink, r.Held, r.Drill = link, held, o.Drill
+
+	r := c.result(cfg.DataDir, c.at)
+	r.ConsoleLink, r.Held, r.Drill = link, c.held, o.Drill
 	r.RecoveryKey = "" // the existing recovery key stays valid
-	for _, l := range s.State.View().Libraries() {
+	for _, l := range c.state.View().Libraries() {
 		if l.Files > 0 {
 			r.Libraries = append(r.Libraries, Library{l.Name, l.Files, l.Bytes})
 		}
 	}
 	return r, nil
+}
+
+// TryRestore does everything that Restore does with a snapshot, including the steps of a drill, but writes nothing. It returns the
+// snapshot's header.
+func TryRestore(from io.Reader, key pki.RecoveryKey, now func() time.Time) (backup.Header, error) {
+	c, err := restoreInMemory(RestoreOptions{From: from, Key: key, Drill: true, Now: now}, "trial", "")
+	if err != nil {
+		return backup.Header{}, err
+	}
+	return c.header, nil
+}
+
+// restoredCluster is a cluster that was made from a snapshot, and is not on disk yet.
+type restoredCluster struct {
+	*newCluster
+	header backup.Header
+	at     time.Time
+	held   []scheduler.Repeat
+	state  *fsm.Snapshot
+}
+
+// restoreInMemory makes a new cluster from a snapshot, with a first node of the given name and address. It returns a panic as an
+// error, which is safe because the state is private to this call.
+func restoreInMemory(o RestoreOptions, nodeName, addr string) (_ *restoredCluster, err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("%w: %v", ErrRestorePanic, cause)
+		}
+	}()
+
+	s, err := snapshot.Open(o.From, o.Key)
+	if err != nil {
+		return nil, err
+	}
+	old := s.State.View().Cluster()
+	if old == nil {
+		return nil, fsm.ErrNoState
+	}
+
+	now := o.Now()
+	pending, err := pki.NewPending()
+	if err != nil {
+		return nil, err
+	}
+	f, err := generateCluster(pending, cmp.Or(o.ClusterName, old.Name), now)
+	if err != nil {
+		return nil, err
+	}
+	f.node.Name, f.node.Addr = nodeName, addr
+	f.recoveryPublic, f.tokenName = old.RecoveryPublic, "restored-"+strings.ToLower(now.UTC().Format("20060102t150405"))
+
+	held := scheduler.Repeats(s.State.View(), now)
+	state, err := f.stateFrom(s, o, now, held)
+	if err != nil {
+		return nil, err
+	}
+	return &restoredCluster{newCluster: f, header: s.Header, at: now, held: held, state: state}, nil
 }
 
 // stateFrom builds the new cluster's initial state from a snapshot of the old one, and pauses the tasks in held.

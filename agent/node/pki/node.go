@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"crypto"
 	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -61,7 +63,7 @@ func (n Node) Pending() Pending {
 // Format implements fmt.Formatter. It never prints the keys.
 func (n Node) Format(f fmt.State, _ rune) { redact(f, "Node "+n.Identity.URI().String()) }
 
-// Pending is a node without a certificate. It is on disk before the first request, so that every
+// Pending is a node without a certificate. If it joins, it is on disk before the first request, so that every
 // attempt sends the same request.
 type Pending struct {
 	ID      peer.ID
@@ -69,6 +71,20 @@ type Pending struct {
 	SealKey SealKey
 	TokenID string    // the join token to use; "" for the first node of a cluster
 	Since   time.Time // time of the first attempt with that token
+}
+
+// NewPending generates the ID and keys of a cluster's first node. Unlike Dir.Prepare, it writes nothing, because no request is repeated.
+func NewPending() (Pending, error) {
+	id, err := peer.NewID(rand.Reader)
+	if err != nil {
+		return Pending{}, err
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return Pending{}, fmt.Errorf("generate node key: %w", err)
+	}
+	sealKey, err := NewSealKey(rand.Reader)
+	return Pending{ID: id, Key: key, SealKey: sealKey}, err
 }
 
 // CSR is a certificate request for the key (PKCS #10, DER).

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/backup"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -45,8 +46,8 @@ func Command(h *machine.Host) *cli.Command {
 			},
 			{
 				Name: "inspect", Usage: "verify a snapshot file and show its contents", ArgsUsage: "FILE",
-				Description: "Without the recovery key the checksum is verified and the file's header is shown. With it the whole " +
-					"state is decrypted and read.",
+				Description: "With the recovery key, the snapshot is restored in memory as a trial, and nothing is written. Without " +
+					"the key, only the checksums are verified. In both cases, the file's header is shown.",
 				Flags:  []cli.Flag{recoveryKeyFlag()},
 				Action: h.PlainAction(snapshotInspect),
 			},
@@ -100,7 +101,8 @@ type snapshotResult struct {
 	File  string `json:"file"`
 	Bytes int64  `json:"bytes"`
 	backup.Header
-	Opened bool `json:"opened"` // decrypted completely with the recovery key
+	Opened   bool   `json:"opened"`   // decrypted completely with the recovery key
+	Verified string `json:"verified"` // "checksums", or "restore" after a trial restore
 }
 
 func printSnapshot(o *output.Printer, p *command.Program, a snapshotResult) {
@@ -174,7 +176,7 @@ func snapshotSave(c *command.Call) error {
 	if err := command.WriteAtomically(path, func(f *os.File) error { return download(c, f) }); err != nil {
 		return err
 	}
-	a, err := inspect(path, nil)
+	a, err := inspect(path, nil, c.Now)
 	if err != nil {
 		return err
 	}
@@ -244,7 +246,7 @@ func snapshotInspect(p *command.Program, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	a, err := inspect(c.Args().First(), with)
+	a, err := inspect(c.Args().First(), with, p.Now)
 	if err != nil {
 		return err
 	}
@@ -252,15 +254,15 @@ func snapshotInspect(p *command.Program, c *cli.Context) error {
 		printSnapshot(o, p, a)
 		printSnapshotTables(o, a)
 		if a.Opened {
-			o.Line("\nthe recovery key decrypts the snapshot, and all of it is readable")
+			o.Line("\nthe recovery key decrypts the snapshot, and a trial restore in memory succeeded")
 		} else {
-			o.Line("\nthe checksum is correct; to check that your recovery key decrypts the snapshot, add --recovery-key-file")
+			o.Line("\nonly the checksums were verified; to check that your recovery key restores the snapshot, add --recovery-key-file")
 		}
 	})
 }
 
-// inspect verifies a snapshot file. If key is not nil, it also decrypts the whole file.
-func inspect(path string, key *pki.RecoveryKey) (snapshotResult, error) {
+// inspect verifies a snapshot file. If key is not nil, it also restores the snapshot in memory.
+func inspect(path string, key *pki.RecoveryKey, now func() time.Time) (snapshotResult, error) {
 	f, err := openSnapshotFile(path)
 	if err != nil {
 		return snapshotResult{}, err
@@ -270,13 +272,13 @@ func inspect(path string, key *pki.RecoveryKey) (snapshotResult, error) {
 	if err != nil {
 		return snapshotResult{}, fmt.Errorf("read snapshot: %w", err)
 	}
-	a := snapshotResult{File: path, Bytes: info.Size()}
+	a := snapshotResult{File: path, Bytes: info.Size(), Verified: "checksums"}
 	if key != nil {
-		s, err := snapshot.Open(f, *key)
+		header, err := setup.TryRestore(f, *key, now)
 		if err != nil {
 			return a, unreadableSnapshot(path, err)
 		}
-		a.Header, a.Opened = s.Header, true
+		a.Header, a.Opened, a.Verified = header, true, "restore"
 		return a, nil
 	}
 	r, err := backup.NewReader(f)
@@ -327,6 +329,8 @@ func unreadableSnapshot(path string, err error) error {
 		next = "use the key that its cluster had when the snapshot was saved, even if that key has been replaced since"
 	case errors.Is(err, snapshot.ErrTooNew), errors.Is(err, backup.ErrNewer):
 		next = "use the version of usher that the cluster was running"
+	case errors.Is(err, setup.ErrRestorePanic):
+		next = "keep the file and report this bug; until it is fixed, use a snapshot from another time"
 	case errors.Is(err, backup.ErrNoSnapshot):
 		next = "specify a file written by usher snapshot save"
 	}

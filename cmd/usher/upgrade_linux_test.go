@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/testkit"
@@ -68,10 +70,11 @@ func TestRollingUpgrade(t *testing.T) {
 }
 
 // TestDataDirectoriesOfEveryReleaseOpen stops all agents of a released cluster and starts this version on their data directories, so
-// that no running release can supply what this version fails to read. It also reads the release's snapshots.
+// that no running release can supply what this version fails to read. It also restores the release's backup.
 func TestDataDirectoriesOfEveryReleaseOpen(t *testing.T) {
 	forEachRelease(t, func(ctx context.Context, u *upgradeCluster) {
-		u.readsSnapshots(ctx)
+		u.restoresBackup(ctx)
+		u.readsRaftSnapshot(ctx)
 		u.restart(ctx, u.new, u.Agents...)
 		u.check(ctx, u.Agents[0], fsm.FeatureLevel)
 		if u.release.Level < fsm.FeatureLevel {
@@ -291,7 +294,7 @@ func (u *upgradeCluster) check(ctx context.Context, leads *cluster.Agent, level 
 	u.change(ctx, u.Agents[u.writes%3])
 	u.usher(ctx, u.old, leads, "task", "run", "load", "--wait")
 	u.usher(ctx, u.new, leads, "task", "run", "load", "--wait")
-	u.checkRecords(ctx, leads)
+	u.checkRecords(ctx, leads, records())
 	u.until(ctx, fmt.Sprintf("the feature level is %d", level), func(ctx context.Context) error {
 		c, err := leads.Client.Cluster(ctx)
 		if err == nil && c.FeatureLevel != level {
@@ -338,11 +341,11 @@ func (u *upgradeCluster) hasFile(ctx context.Context, a *cluster.Agent, name, wa
 	})
 }
 
-// checkRecords checks that the cluster still has everything that fill stored. It reads with the two versions' binaries in turn.
-func (u *upgradeCluster) checkRecords(ctx context.Context, a *cluster.Agent) {
+// checkRecords checks that the cluster still has the records that fill stored. It reads with the two versions' binaries in turn.
+func (u *upgradeCluster) checkRecords(ctx context.Context, a *cluster.Agent, stored []record) {
 	u.t.Helper()
 	binary := []string{u.new, u.old}[(u.writes+1)%2]
-	for _, r := range append(records(), record{read: "license show", want: "3"}) {
+	for _, r := range append(stored, record{read: "license show", want: "3"}) {
 		if r.level > u.release.Level {
 			continue
 		}
@@ -405,18 +408,74 @@ func (u *upgradeCluster) cache(a *cluster.Agent) fsm.View {
 	return v
 }
 
-// readsSnapshots uses the released binary to save a backup and to write a Raft snapshot from a copy of a data directory. This version
-// must read both, and must write the snapshot again byte for byte.
-func (u *upgradeCluster) readsSnapshots(ctx context.Context) {
+// restoresBackup uses the released binary to save a backup. This version must restore it as a new cluster that has every record and
+// runs a task.
+func (u *upgradeCluster) restoresBackup(ctx context.Context) {
 	u.t.Helper()
+
+	// The restore ends every session, so it must start the quarantine of a seat that was released during one.
+	license := filepath.Join(u.dir, "license")
+	testkit.OK(u.t, os.WriteFile(license, []byte("made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5;;\n"), 0o600))
+	u.usher(ctx, u.old, u.Agents[0], "license", "apply", license, "--yes")
+	u.usher(ctx, u.old, u.Agents[0], "license", "assign", "leaver")
+	_, err := (&visitor{name: "leaver", doors: []string{u.Agents[0].Door}}).visit(ctx)
+	testkit.OK(u.t, err)
+	u.usher(ctx, u.old, u.Agents[0], "license", "release", "leaver")
+
 	saved, key := filepath.Join(u.dir, "saved"), filepath.Join(u.dir, "key")
 	testkit.OK(u.t, os.WriteFile(key, []byte(u.RecoveryKey), 0o600))
 	u.usher(ctx, u.old, u.Agents[0], "snapshot", "save", saved)
-	inspect := []string{"snapshot", "inspect", saved, "--recovery-key-file", key, "--output", "json"}
-	if was, is := u.usher(ctx, u.old, u.Agents[0], inspect...), u.usher(ctx, u.new, u.Agents[0], inspect...); was != is {
-		u.t.Errorf("snapshot inspect prints %s in the release and %s in this version, want the same", was, is)
+	u.usher(ctx, u.old, u.Agents[0], "license", "assign", "leaver") // Releases up to 0.10.0 would panic on that seat in canGoBack.
+
+	inspect := func(binary string) (result map[string]any) {
+		out := u.usher(ctx, binary, u.Agents[0], "snapshot", "inspect", saved, "--recovery-key-file", key, "--output", "json")
+		testkit.OK(u.t, json.Unmarshal([]byte(out), &result))
+		return result
+	}
+	want := inspect(u.old)
+	want["verified"] = "restore"
+	if d := cmp.Diff(want, inspect(u.new)); d != "" {
+		u.t.Errorf("snapshot inspect (-release +this version):\n%s", d)
 	}
 
+	// The original's API token is part of the backup, so it must work in the new cluster.
+	restored := *u
+	restored.old = u.new // No released binary talks to this cluster.
+	restored.Cluster, err = cluster.New(ctx, cluster.Config{
+		Binary: u.new, Dir: filepath.Join(u.dir, "r"), Nodes: 1, Engines: []string{"builtin"}, Libraries: true,
+		Flags: []string{"--documents", u.dir},
+	})
+	testkit.OK(u.t, err)
+	defer func() { testkit.OK(u.t, restored.Close()) }()
+	restored.Token = u.Token
+	a := restored.Agents[0]
+	u.usher(ctx, u.new, a, append([]string{"snapshot", "restore", saved, "--recovery-key-file", key}, a.Own()...)...)
+	testkit.OK(u.t, a.Start())
+	restored.awaitHealthy(ctx)
+
+	// A backup has neither the other nodes nor the contents of files.
+	elsewhere := map[string]record{
+		"node show n2":               {read: "node list", want: a.Name},
+		"file get files/first.txt -": {read: "file list files", want: "first.txt"},
+	}
+	var all []record
+	for _, r := range records() {
+		if instead, ok := elsewhere[r.read]; ok {
+			r.read, r.want = instead.read, instead.want
+		}
+		all = append(all, r)
+	}
+	restored.checkRecords(ctx, a, append(all, record{read: "license quarantine", want: "leaver"}))
+	restored.usher(ctx, u.new, a, "task", "run", "load", "--wait")
+	if c, err := a.Client.Cluster(ctx); err != nil || c.FeatureLevel != fsm.FeatureLevel {
+		u.t.Errorf("the restored cluster is at feature level %d (%v), want %d", c.FeatureLevel, err, fsm.FeatureLevel)
+	}
+}
+
+// readsRaftSnapshot uses the released binary to write a Raft snapshot from a copy of a data directory. This version must read it, and
+// write it again byte for byte.
+func (u *upgradeCluster) readsRaftSnapshot(ctx context.Context) {
+	u.t.Helper()
 	a, copied := u.Agents[2], filepath.Join(u.dir, "copy")
 	testkit.OK(u.t, a.Stop(ctx))
 	if messages, err := exec.CommandContext(ctx, "cp", "-a", a.Data(), copied).CombinedOutput(); err != nil { // -a preserves the file modes

@@ -227,6 +227,8 @@ func limitNote(l Line) string {
 	switch _, err := parseTime(l.Value, true); {
 	case err == nil && l.limit().IsZero() && !l.From.IsZero():
 		return l.Tag + " names no end: its only date is in VALID_FROM, where the license begins; an end belongs in VALID_TO"
+	case err != nil && !l.Until.IsZero():
+		return fmt.Sprintf("%s ends the license at the date in VALID_TO; its value %s is not a date, and is ignored", l.Tag, quote(l.Value))
 	case err != nil, strings.TrimSpace(l.Value) == "" && l.Until.IsZero():
 		return fmt.Sprintf("%s is %s, which is not a date such as 2026-12-31: it is kept, but has no effect", l.Tag, quote(l.Value))
 	}

@@ -182,6 +182,9 @@ func TestLicenseExpiresAtEarlierOfTheTwoDatesInTimeLimitLine(t *testing.T) {
 		if noted := len(f.Notes) == 1; noted != (strings.HasPrefix(in, "TIMELIMIT;30") || in == "TIMELIMIT;") {
 			t.Errorf("the notes on %q are %q, want one only if part of TIMELIMIT has no effect", in, f.Notes)
 		}
+		if !f.Until().IsZero() && strings.Contains(strings.Join(f.Notes, ""), "has no effect") {
+			t.Errorf("the notes on %q are %q, although the line ends the license", in, f.Notes)
+		}
 	}
 }
 

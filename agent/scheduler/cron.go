@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"errors"
 	"fmt"
 	"math/bits"
 	"strconv"
@@ -160,7 +161,7 @@ func (f field) item(text string) (uint64, error) {
 			hi = 6
 		}
 	case values == "?":
-		return 0, fmt.Errorf("? is not supported: use *")
+		return 0, errors.New("? is not supported: use *, and name days of the week, as in mon-fri, because 1 is Monday here but Sunday in Quartz")
 	case stepped && !isRange:
 		if _, err := f.value(values); err != nil {
 			return 0, err

@@ -67,6 +67,7 @@ func TestParseCronRejectsInvalidExpressions(t *testing.T) {
 		{"5/15 * * * *", "a step needs a range or *: use 5-59/15"},
 		{"x/15 * * * *", `"x" is outside 0-59`},
 		{"0 0 ? * MON", "? is not supported: use *"},
+		{"0 0 6 ? * 2-6", "as in mon-fri, because 1 is Monday here"},
 		{"CRON_TZ=Europe/Berlin 0 6 * * *", "set the task's zone instead"},
 		{"30-10 * * * *", "the range 30-10 begins after its end"},
 		{"0 0 * * sat-mon", "the range sat-mon begins after its end"},

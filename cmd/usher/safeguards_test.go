@@ -446,7 +446,7 @@ func fileSafeguards() []safeguard {
 
 // notSafeguards lists the functions that print or refuse something without guarding a change.
 const notSafeguards = "command.Confirm command.Warn command.Run output.Warnings apps.follow cluster.printWarnings cluster.warningTest " +
-	"licenses.printNotes licenses.licenseSign " +
+	"licenses.printNotes licenses.printUnknown licenses.licenseSign " +
 	// These only check the syntax of a field.
 	"console.silence console.putApplicationSettings console.applicationSpec console.headers console.parseLifetime console.rotate " +
 	"console.clean console.number console.drain console.repeatedValues console.taskSpec console.pauseAll console.readUploads " +

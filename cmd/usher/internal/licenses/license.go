@@ -115,6 +115,7 @@ func licenseCheck(c *command.Call) error {
 	return c.Print(a, func(o *output.Printer) {
 		printLicenseChange(o, a, "WOULD BE")
 		printLosses(o, a.Losses)
+		printUnknown(o, a.License.Unknown)
 		printNotes(o, a.License.Notes)
 	})
 }
@@ -144,6 +145,7 @@ func licenseApply(c *command.Call) error {
 	}
 	return c.Print(a, func(o *output.Printer) {
 		printLicenseChange(o, a, "IS")
+		printUnknown(o, a.License.Unknown)
 		printNotes(o, a.License.Notes)
 		if !a.Same {
 			o.Line("the license is applied")
@@ -182,6 +184,13 @@ func printLicenseChange(o *output.Printer, a api.LicenseChange, is string) {
 func printLosses(o *output.Printer, losses []string) {
 	for _, l := range losses {
 		o.Line("LOST: %s", l)
+	}
+}
+
+// printUnknown lists the lines of a license that usher does not recognize, because a misspelled attribute grants nothing.
+func printUnknown(o *output.Printer, lines []string) {
+	for _, line := range lines {
+		o.Line("note: this line is kept, but counts nothing: %s", line)
 	}
 }
 

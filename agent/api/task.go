@@ -23,7 +23,7 @@ type TaskSpec struct {
 	Zone     string    `json:"zone,omitempty"`      // IANA time zone of cron expressions; "" is UTC
 	Start    time.Time `json:"start,omitzero"`      // the earliest due time, from which Every counts
 	NotWhile []string  `json:"not_while,omitempty"` // when it must not run, such as "0 22 * * sat for 6h"
-	Attempts int       `json:"attempts,omitempty"`  // default 3
+	Attempts int       `json:"attempts,omitempty"`  // default 3, or 1 for POST and PATCH
 	Timeout  Duration  `json:"timeout,omitzero"`    // limit for each attempt; default 1h
 	CatchUp  Duration  `json:"catch_up,omitzero"`   // a run that is later than this counts as missed; default 1h
 	Overlap  string    `json:"overlap,omitempty"`   // if a run is still active: skip (default), queue-one, allow or cancel-previous
@@ -34,6 +34,8 @@ type TaskSpec struct {
 	// Writes lists the library files that the task writes, as LIBRARY/PATTERN. The default is the document, if it is in a library.
 	// Instead of patterns, it may hold only "direct", for one more writer in writable libraries, or only "none".
 	Writes []string `json:"writes,omitempty"`
+	// RetryDelay is the pause between attempts, from 1s to 24h. By default, the pause begins at 2s and doubles, up to 5m.
+	RetryDelay Duration `json:"retry_delay,omitzero"`
 }
 
 // HTTPCall is the request of a task.

@@ -367,13 +367,16 @@ func TestRunTriesAnotherNodeBeforeItWaitsLongForItsFiles(t *testing.T) {
 	for name, test := range map[string]struct {
 		attempts int
 		history  []fsm.Attempt
+		delay    time.Duration
 		want     time.Duration
 	}{
-		"the first attempt": {3, nil, 0},
-		"a retry":           {3, []fsm.Attempt{{Started: fsm.StampOf(now.Add(-time.Minute))}}, 59 * time.Minute},
-		"the only attempt":  {1, nil, time.Hour},
+		"the first attempt":  {3, nil, 0, 0},
+		"a retry":            {3, []fsm.Attempt{{Started: fsm.StampOf(now.Add(-time.Minute))}}, 0, 59 * time.Minute},
+		"the only attempt":   {1, nil, 0, time.Hour},
+		"one before a delay": {3, nil, time.Minute, time.Minute},
+		"one after a delay":  {3, []fsm.Attempt{{Started: fsm.StampOf(now.Add(-121 * time.Minute))}}, 2 * time.Hour, 59 * time.Minute},
 	} {
-		task := &fsm.Task{Attempts: test.attempts, CatchUp: time.Hour}
+		task := &fsm.Task{Attempts: test.attempts, RetryDelay: test.delay, CatchUp: time.Hour}
 		if got := patienceOf(task, &fsm.Occurrence{History: test.history}, now); got != test.want {
 			t.Errorf("%s waits for %s, want %s", name, got, test.want)
 		}

@@ -60,6 +60,7 @@ type Outcome struct {
 	Output    string        // at most fsm.MaxOutputBytes of it are recorded
 	Err       error         // nil: succeeded
 	Permanent bool          // with Err: another attempt cannot succeed
+	Unsent    bool          // with Err: if the job is a call, it certainly never reached its server
 	LeftOpen  []string      // absolute paths of the files that background processes had open when they were killed
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/supervise"
+	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -186,13 +187,18 @@ func (w *worker) newJob(v fsm.View, o *fsm.Occurrence, t *fsm.Task) *job {
 	return j
 }
 
-// patienceOf returns the Job.Patience of a run's current attempt. All attempts share the task's catch-up time.
+// patienceOf returns the Job.Patience of a run's current attempt. All attempts share the task's catch-up time, and the task's own
+// delay between them does not use it up.
 func patienceOf(t *fsm.Task, o *fsm.Occurrence, now time.Time) time.Duration {
-	if i := slices.IndexFunc(o.History, func(a fsm.Attempt) bool { return a.Started != 0 }); i >= 0 {
-		return t.CatchUp - now.Sub(o.History[i].Started.Time())
+	started := slices.DeleteFunc(slices.Clone(o.History), func(a fsm.Attempt) bool { return a.Started == 0 })
+	if len(started) > 0 {
+		delays := time.Duration(len(started)) * t.RetryDelay
+		return min(t.CatchUp, t.CatchUp+delays-now.Sub(started[0].Started.Time()))
 	}
-	if t.Attempts > 1 { // The retry goes to another node if there is one, where the files may be ready.
-		return 0
+
+	// The retry goes to another node if there is one, where the files may be ready. But they may be ready here before it is due.
+	if t.Attempts > 1 {
+		return min(t.RetryDelay, t.CatchUp)
 	}
 	return t.CatchUp
 }
@@ -270,9 +276,10 @@ func (j *job) run(ctx context.Context) jobState {
 		return jobRefused
 	case err != nil, ctx.Err() != nil:
 		// The start may have been committed, so try to record the end. If it was not, the state rejects this record.
-		return j.recordEnd(Outcome{Err: stopCause(ctx)})
+		// An unconfirmed start may also be that of an earlier process, which may have sent the call.
+		return j.recordEnd(Outcome{Err: stopCause(ctx), Unsent: err == nil})
 	case !time.Now().Before(ends): // the lease ran out before the work could begin
-		return j.recordEnd(Outcome{Err: errors.New(tooLate)})
+		return j.recordEnd(Outcome{Err: errors.New(tooLate), Unsent: true})
 	}
 	if j.Attempt == 1 {
 		j.metrics.lateness.WithLabelValues("start").Observe(j.cfg.Now().Sub(j.Due).Seconds())
@@ -321,7 +328,7 @@ func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, p
 	}
 	files, err := j.cfg.Files(ctx, j.Job)
 	if err != nil {
-		return Outcome{Err: causeOf(ctx, err)}, false
+		return Outcome{Err: causeOf(ctx, err), Unsent: true}, false
 	}
 	if files == nil {
 		return j.work(ctx, endLease), false
@@ -506,6 +513,9 @@ func (j *job) recordEnd(o Outcome) jobState {
 		OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self, Succeeded: o.Err == nil, Permanent: o.Permanent,
 		Rows: o.Rows, Took: o.Took, Output: truncateOutput(o.Output),
 	}
+	// Other tasks have several attempts by default, so fewer are their owner's choice.
+	c.Unsent = o.Unsent && taskspec.IsSentOnce(j.Call.Method) && j.cfg.Store.View().FeatureLevel() >= fsm.LevelRetries
+
 	result := "succeeded"
 	if o.Err != nil {
 		c.Error, result = truncateOutput(o.Err.Error()), "failed"

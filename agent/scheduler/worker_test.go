@@ -266,6 +266,34 @@ func TestFailedRunIsRetriedElsewhereUnlessPermanent(t *testing.T) {
 	}
 }
 
+func TestUnsentPostIsTriedThreeTimesWithOneAttempt(t *testing.T) {
+	for _, tc := range []struct {
+		method   string
+		unsent   bool
+		level    uint32
+		launches int
+	}{
+		{"POST", true, fsm.LevelRetries, 3},
+		{"POST", false, fsm.LevelRetries, 1},
+		{"GET", true, fsm.LevelRetries, 1},
+		{"POST", true, fsm.LevelRetries - 1, 1},
+	} {
+		bubble(t, func(t *testing.T) {
+			c := newClusterAt(t, 1, tc.level)
+			c.nodes[0].work = func(context.Context, Job) Outcome { return Outcome{Err: errors.New("no response"), Unsent: tc.unsent} }
+			task := one("hook")
+			task.Document, task.Action, task.Call, task.Attempts = "", fsm.ActionHTTP, fsm.Call{Method: tc.method, URL: "http://site/"}, 1
+			c.put(task)
+
+			c.lead(c.nodes[0])
+			time.Sleep(time.Minute)
+			if state, launches := c.only("hook").State, len(c.launches("hook")); state != fsm.OccurrenceFailed || launches != tc.launches {
+				t.Errorf("%+v: the run is %s after %d launches", tc, state, launches)
+			}
+		})
+	}
+}
+
 func TestParallelSettingLimitsConcurrentRuns(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)

@@ -163,6 +163,7 @@ func commandLines(imports string) []commandLine {
 		{"task-list", []string{"task", "list"}},
 		{"task-show", []string{"task", "show", "nightly"}},
 		{"task-set", []string{"task", "set", "nightly", "--attempts", "5"}},
+		{"task-set-post", []string{"task", "set", "nightly", "--url", "https://example.com/hook", "--body", "{}", "--retry-delay", "10m"}},
 		{"task-run", []string{"task", "run", "nightly"}},
 		{"task-run-external", []string{"task", "run", "nightly", "--external", "--value", "region=north"}},
 		{"task-run-follow", []string{"task", "run", "--follow", "nightly"}},
@@ -389,6 +390,8 @@ func apiErrors() []errorCase {
 		{"ca-rotated-already", []string{"ca", "rotate", "--yes"}, func(a *fakeAPI) {
 			a.on("POST /v1/ca/rotate", refused(409, "state", "the CA is being replaced already", ""))
 		}},
+		{"task-add-long-timeout", []string{"task", "add", "nightly", "--document", "sales", "--every", "1h", "--timeout", "4h"}, func(*fakeAPI) {}},
+		{"task-set-long-timeout", []string{"task", "set", "nightly", "--timeout", "4h"}, func(*fakeAPI) {}},
 		{"task-exists", []string{"task", "add", "nightly", "--document", "sales", "--every", "1h"}, func(a *fakeAPI) {
 			a.on("PUT /v1/tasks/nightly", refused(412, api.CodePrecondition, "it exists", ""))
 		}},

@@ -404,7 +404,7 @@ func fileSafeguards() []safeguard {
 		console: shows(submitted("new-task", "name=load", "does=program", "what=load", "every=1h"), "holds back people's changes"),
 		file:    shows(applied("tasks: {load: {program: load, every: 1h}}"), "holds back people's changes"),
 	}, {
-		name: "a task cannot run as it was meant to", from: "tasks.taskAdd tasks.warnOfGlobalTimeout tasks.applyTaskFlags",
+		name: "a task cannot run as it was meant to", from: "tasks.taskAdd tasks.checkGlobalTimeout tasks.applyTaskFlags",
 		command: ownGuard, console: harmless, file: harmless,
 	}, {
 		name:    "a task is removed or replaced",

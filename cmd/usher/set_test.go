@@ -119,6 +119,7 @@ func TestTaskCommandsWarnOfATimeoutThatDoesNotApply(t *testing.T) {
 		"set t --priority 1 --timeout 2h":                                "use --attempt-timeout",
 		"add t --program p --every 1h --timeout 1m --attempt-timeout 2h": "",
 		"add t --program p --every 1h --attempt-timeout 2d":              "",
+		"set t --priority 1 --timeout 1h":                                "warning: --timeout limits only",
 		"set t --attempt-timeout 25h":                                    "after 24h",
 		"set t --attempt-timeout 24h":                                    "",
 	} {

@@ -373,7 +373,11 @@ func taskOrder(entries []yamlfile.Pair) []string {
 }
 
 func putTask(p *planner, name string, in taskEntry) error {
-	row, err := taskspec.Row(name, in.TaskSpec)
+	spec, err := taskspec.ForLevel(in.TaskSpec, p.before.FeatureLevel())
+	if err != nil {
+		return err
+	}
+	row, err := taskspec.Row(name, spec)
 	if err != nil {
 		return err
 	}
@@ -386,9 +390,6 @@ func putTask(p *planner, name string, in taskEntry) error {
 	p.warnOfProgram(name, in.TaskSpec)
 	var cmd fsm.Command = &fsm.PutTask{Task: row}
 	if writes := taskspec.Writes(in.Writes); len(writes) > 0 {
-		if err := taskspec.CheckLevel(writes, p.before.FeatureLevel()); err != nil {
-			return err
-		}
 		cmd = &fsm.PutWritingTask{Task: row, Writes: writes}
 	}
 	if err := p.do(cmd); err != nil || in.Paused == nil {

@@ -74,6 +74,19 @@ func TestTaskFormNeedsPreviewOnlyForScheduleChanges(t *testing.T) {
 	}
 }
 
+func TestTaskFormChangesTheRetryDelayOnlyIfItHasThatField(t *testing.T) {
+	f, _, saved := savedTasks(t, testCluster(), "daily")
+	was := api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour), RetryDelay: api.Duration(time.Minute)}
+	f["GET /v1/tasks/daily"] = api.Task{Name: "daily", TaskSpec: was}
+
+	for field, want := range map[string]time.Duration{"": time.Minute, "&retry_delay=": 0, "&retry_delay=10m": 10 * time.Minute} {
+		got := visitPage(t, f, "POST", "/console/tasks/daily/edit", "does=reload&what=sales&every=1h"+field)
+		if got.Code != http.StatusSeeOther || saved.RetryDelay.D() != want {
+			t.Errorf("POST with %q = %d with the delay %s, want 303 and %s", field, got.Code, saved.RetryDelay, want)
+		}
+	}
+}
+
 // Changing only a task's document needs no preview, even though the form submits its absent triggers and blackout windows as empty
 // strings.
 func TestEmptyFormFieldsAreNoScheduleChange(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // exportTasks returns all tasks as a download, in the format of usher task export.
@@ -54,9 +55,11 @@ const (
 
 // importTasks previews the changes in an uploaded file, and applies them once the user has confirmed that preview.
 func importTasks(v *request, form url.Values) (*pageModel, error) {
+	cluster, _ := v.api.Cluster(v.ctx()) // A limited token may not read it, but cannot create calls either.
+
 	text := form.Get("file")
 	v.console.parsing.Lock()
-	f, err := taskspec.ParseFile([]byte(text))
+	f, err := taskspec.ParseFile([]byte(text), cmp.Or(cluster.FeatureLevel, fsm.FeatureLevel))
 	v.console.parsing.Unlock()
 	if err != nil {
 		return nil, &fieldError{"file", sentence(err.Error())}

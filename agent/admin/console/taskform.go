@@ -47,15 +47,18 @@ func taskDialog(v *request) (*dialog, error) {
 	case t.Program != "":
 		does, what = doesProgram, t.Program
 	}
-	every, attempts, timeout := "", "", ""
+	every, attempts, timeout, retryDelay := "", "", "", ""
 	if t.Every > 0 {
 		every = t.Every.String()
 	}
-	if t.Attempts > 0 {
+	if taskspec.ForEdit(t.TaskSpec).Attempts > 0 {
 		attempts = strconv.Itoa(t.Attempts)
 	}
 	if t.Timeout > 0 {
 		timeout = t.Timeout.String()
+	}
+	if t.RetryDelay > 0 {
+		retryDelay = t.RetryDelay.String()
 	}
 	q.Fields = []field{
 		first,
@@ -82,7 +85,11 @@ func taskDialog(v *request) (*dialog, error) {
 			Help: v.T("One pattern per line. Enter direct for an importer in a writable library, or none."),
 		},
 		{Name: "tag", Label: v.T("Required node tag"), Value: t.Tag, Hint: v.T("any node"), Offer: offerTags},
-		{Name: "attempts", Label: v.T("Attempts"), Value: attempts, Hint: "3"},
+		{Name: "attempts", Label: v.T("Attempts"), Value: attempts, Hint: v.T("3, or 1 for POST and PATCH")},
+		{
+			Name: "retry_delay", Label: v.T("Delay between attempts"), Value: retryDelay, Hint: "10m",
+			Help: v.T("If empty, the delay starts at 2 seconds and doubles."),
+		},
 		{Name: "timeout", Label: v.T("Timeout per attempt"), Value: timeout, Hint: "1h"},
 		{Name: "seen", Kind: "hidden"}, // digest of the schedule that the user has previewed
 	}
@@ -152,7 +159,8 @@ func (v *request) taskSpec(form url.Values) (api.TaskSpec, error) {
 			*into = n
 		}
 	}
-	for name, into := range map[string]*api.Duration{"every": &t.Every, "timeout": &t.Timeout, "catch_up": &t.CatchUp} {
+	durations := map[string]*api.Duration{"every": &t.Every, "timeout": &t.Timeout, "catch_up": &t.CatchUp, "retry_delay": &t.RetryDelay}
+	for name, into := range durations {
 		if !form.Has(name) {
 			continue
 		}
@@ -297,6 +305,9 @@ func (p *taskPage) Facts() []fact {
 	add(p.T("Output files"), strings.Join(t.Writes, ", "))
 	add(p.T("Labels"), strings.Join(t.Labels, ", "))
 	add(p.T("Attempts"), strconv.Itoa(t.Attempts))
+	if t.RetryDelay != 0 {
+		add(p.T("Delay between attempts"), t.RetryDelay.String())
+	}
 	add(p.T("Changed by"), p.Who(t.By))
 	return out
 }
@@ -434,7 +445,8 @@ func taskCommand(name string, t api.TaskSpec, exists bool) string {
 	text("tag", t.Tag)
 	text("spread", t.Spread)
 	number("priority", t.Priority, usual.Priority)
-	number("attempts", t.Attempts, usual.Attempts)
+	number("attempts", taskspec.ForEdit(t).Attempts, 0)
+	duration("retry-delay", t.RetryDelay, 0)
 	duration("attempt-timeout", t.Timeout, usual.Timeout)
 	duration("catch-up", t.CatchUp, usual.CatchUp)
 	text("overlap", t.Overlap)

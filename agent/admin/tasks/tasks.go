@@ -166,6 +166,10 @@ func (h *handlers) taskIn(c *rest.Call, v fsm.View) (api.Task, error) {
 }
 
 func (h *handlers) putTask(c *rest.Call, in api.TaskSpec) (api.Task, error) {
+	in, err := taskspec.ForLevel(in, c.Backend().View().FeatureLevel())
+	if err != nil {
+		return api.Task{}, rest.Invalid(err.Error(), "")
+	}
 	row, err := taskspec.Row(taskName(c), in)
 	if err != nil {
 		return api.Task{}, rest.Invalid(err.Error(), "")
@@ -174,9 +178,6 @@ func (h *handlers) putTask(c *rest.Call, in api.TaskSpec) (api.Task, error) {
 		return api.Task{}, rest.Invalid(err.Error(), "")
 	}
 	if writes := taskspec.Writes(in.Writes); len(writes) > 0 {
-		if err := taskspec.CheckLevel(writes, c.Backend().View().FeatureLevel()); err != nil {
-			return api.Task{}, rest.Invalid(err.Error(), "")
-		}
 		return h.changeTask(c, &fsm.PutWritingTask{Task: row, If: c.Condition.Match, Writes: writes})
 	}
 	return h.changeTask(c, &fsm.PutTask{Task: row, If: c.Condition.Match})

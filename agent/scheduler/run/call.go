@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/ushercluster/usher/agent/engine"
 )
@@ -193,13 +195,19 @@ func (c *Caller) Do(ctx context.Context, call Call, out io.Writer) error {
 }
 
 func (c *Caller) do(ctx context.Context, call Call, out io.Writer) *Error {
-	req, err := call.request(ctx)
+	// Nothing of the request is written before there is a connection, which includes the TLS handshake and a proxy's tunnel.
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+
+	req, err := call.request(httptrace.WithClientTrace(ctx, trace))
 	if err != nil {
 		return &Error{Message: err.Error(), Permanent: true, Err: err}
 	}
 	res, err := c.transport.RoundTrip(req) // not http.Client: it would follow redirects and show the URL in errors
 	if err != nil {
-		return failed(ctx, "no response", err)
+		failure := failed(ctx, "no response", err)
+		failure.Unsent = !connected.Load()
+		return failure
 	}
 	defer res.Body.Close()
 	err = copyResponse(out, res)

@@ -196,6 +196,26 @@ func TestDialErrorIsReportedAsRetryable(t *testing.T) {
 	}
 }
 
+func TestCallIsUnsentOnlyIfItHadNoConnection(t *testing.T) {
+	c := callerOf(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/drop" {
+			panic(http.ErrAbortHandler)
+		}
+		http.Redirect(w, r, "http://10.0.0.1:81/", http.StatusTemporaryRedirect)
+	})
+	for address, want := range map[string]bool{
+		"http://10.0.0.1:81/":      true, // Nothing listens there.
+		"https://10.0.0.1:80/":     true, // The handshake fails.
+		"http://10.0.0.1/drop":     false,
+		"http://10.0.0.1/redirect": false,
+	} {
+		got := outcomeOf(c.Do(t.Context(), Call{Method: "POST", URL: address}, io.Discard))
+		if got.Err == nil || got.Unsent != want {
+			t.Errorf("POST %s: error %v, unsent %t; want an error, and unsent %t", address, got.Err, got.Unsent, want)
+		}
+	}
+}
+
 func TestEndlessResponseIsTruncated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		left := make(chan struct{})

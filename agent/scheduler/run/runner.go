@@ -260,7 +260,7 @@ func (r *Runner) call(ctx context.Context, j scheduler.Job, out io.Writer) sched
 			return string(plain), err
 		})
 		if err != nil {
-			return scheduler.Outcome{Err: fmt.Errorf("header %s: %w", call.Header[i].Name, err)}
+			return scheduler.Outcome{Err: fmt.Errorf("header %s: %w", call.Header[i].Name, err), Unsent: true}
 		}
 	}
 	return outcomeOf(r.calls.Do(ctx, call, out))
@@ -337,15 +337,15 @@ func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) sc
 func withTaskTimeout(ctx context.Context, j scheduler.Job) (context.Context, context.CancelFunc) {
 	cause := fmt.Errorf("it took longer than %s, the task's attempt-timeout", api.Duration(j.Timeout))
 	if j.Action == fsm.ActionHTTP {
-		cause = fmt.Errorf("%w; the server may still be working, so set --attempts 1 if calls must not overlap", cause)
+		cause = fmt.Errorf("%w; the server may still be working, so a task whose calls must not overlap needs --attempts 1", cause)
 	}
 	return context.WithTimeoutCause(ctx, j.Timeout, cause)
 }
 
 // outcomeOf returns the outcome of a call or a program that ended with err.
 func outcomeOf(err error) scheduler.Outcome {
-	var e *Error
-	return scheduler.Outcome{Err: err, Permanent: errors.As(err, &e) && e.Permanent}
+	e, ok := errors.AsType[*Error](err)
+	return scheduler.Outcome{Err: err, Permanent: ok && e.Permanent, Unsent: ok && e.Unsent}
 }
 
 // Validate returns the first error in a task that the state itself does not check for.
@@ -392,6 +392,7 @@ func (r *Runner) Output(fence uint64, from int64) (api.OutputPage, error) {
 type Error struct {
 	Message   string // human-readable, one line
 	Permanent bool   // a retry cannot succeed on any node
+	Unsent    bool   // the call certainly never reached its server
 	Err       error  // the cause; nil if a response status or exit code explains the failure
 }
 

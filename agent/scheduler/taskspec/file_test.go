@@ -21,13 +21,14 @@ import (
 func TestReimportingExportedTasksChangesNothing(t *testing.T) {
 	f := taskspec.File{Tasks: map[string]api.TaskSpec{
 		"a": {Document: "sales", Cron: "*/5 * * * *", Zone: "Europe/Berlin", Tag: "fast",
-			Attempts: 1, Timeout: api.Duration(time.Minute), CatchUp: api.Duration(time.Hour), Overlap: "allow"},
+			Attempts: 1, Timeout: api.Duration(time.Minute), CatchUp: api.Duration(time.Hour), Overlap: "allow",
+			RetryDelay: api.Duration(time.Minute)},
 		"b": {Document: "yes", Every: api.Duration(90 * time.Second), Start: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC),
 			Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour)},
 	}}
 	text, err := f.YAML()
 	testkit.OK(t, err)
-	again, err := taskspec.ParseFile(text)
+	again, err := taskspec.ParseFile(text, fsm.FeatureLevel)
 	if d := cmp.Diff(f, again); d != "" || err != nil {
 		t.Errorf("ParseFile of the export: error %v (-want +got):\n%s\n%s", err, d, text)
 	}
@@ -46,7 +47,7 @@ func TestEquivalentSpellingsInTaskFileDoNotCountAsChanges(t *testing.T) {
 	f, err := taskspec.ParseFile([]byte(`tasks: {a: {
   http: {url: "https://example.com/", header: {Authorization: "Bearer ${secret:hook}"}},
   triggers: [after up  succeeded, every 60m, continuous, "once 2030-01-31T06:00:00+01:00"], not_while: [0 22 * * sat for 360m],
-  start: 2029-01-01T00:00:00+01:00, priority: 100, spread: one, overlap: skip, missed: run-latest}}`))
+  start: 2029-01-01T00:00:00+01:00, priority: 100, spread: one, overlap: skip, missed: run-latest}}`), fsm.FeatureLevel)
 	testkit.OK(t, err)
 	now := api.Task{Name: "a", TaskSpec: api.TaskSpec{
 		HTTP: &api.HTTPCall{Method: "GET", URL: "https://example.com/",
@@ -81,7 +82,7 @@ func TestTaskFileKeepsValuesAsTyped(t *testing.T) {
     start: 2030-01-31 06:00:00
     tag: 007
     every: 90m
-`))
+`), fsm.FeatureLevel)
 	want := map[string]api.TaskSpec{
 		"2030": {
 			HTTP: &api.HTTPCall{
@@ -106,7 +107,7 @@ func TestEveryTaskFieldSurvivesExportAndImport(t *testing.T) {
 		Document: "d", Engine: "e", Program: "p", Tag: "t", Cron: "* * * * *", Every: 1, Triggers: []string{"x"},
 		Zone: "UTC", Start: time.Unix(1e9, 0).UTC(), NotWhile: []string{"x"},
 		Attempts: 1, Timeout: 2, CatchUp: 3, Overlap: "allow", Missed: "skip", Spread: "in-turn", Priority: 4,
-		Labels: []string{"x"}, Writes: []string{"l/p"},
+		Labels: []string{"x"}, Writes: []string{"l/p"}, RetryDelay: 5,
 		HTTP: &api.HTTPCall{Method: "PUT", URL: "u", Header: map[string]string{"a": "b"}, Body: "b", Status: []int{1}},
 	}
 	for v, value := range reflect.ValueOf(all).Fields() {
@@ -116,7 +117,7 @@ func TestEveryTaskFieldSurvivesExportAndImport(t *testing.T) {
 	}
 	text, err := taskspec.File{Tasks: map[string]api.TaskSpec{"a": all}}.YAML()
 	testkit.OK(t, err)
-	got, err := taskspec.ParseFile(text)
+	got, err := taskspec.ParseFile(text, fsm.FeatureLevel)
 	if diff := cmp.Diff(all, got.Tasks["a"]); diff != "" || err != nil {
 		t.Errorf("ParseFile: error %v (-want +got):\n%s", err, diff)
 	}
@@ -138,11 +139,11 @@ func TestParseFileRejectsMalformedTaskFiles(t *testing.T) {
 		"tasks: {a: {document: d, every: 1h}}\n---\ntasks: {b: {document: d}}": "line 2: a second document begins here",
 		"tasks: {a: {document: d, priority: 010}}":                             "010 is 10 to some programs and 8 to others",
 	} {
-		if _, err := taskspec.ParseFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := taskspec.ParseFile([]byte(text), fsm.FeatureLevel); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("ParseFile(%q) = %v, want %q", text, err, want)
 		}
 	}
-	if f, err := taskspec.ParseFile([]byte("tasks: {}")); err != nil || len(f.Tasks) != 0 {
+	if f, err := taskspec.ParseFile([]byte("tasks: {}"), fsm.FeatureLevel); err != nil || len(f.Tasks) != 0 {
 		t.Errorf("ParseFile of a file without tasks = %+v, %v, want no tasks and no error", f, err)
 	}
 }
@@ -164,7 +165,7 @@ func TestImportFlagsTasksThatClusterWouldReject(t *testing.T) {
 		"{load: {document: d, triggers: [after a]}, a: {document: d, triggers: [after load any]}}": "load: the tasks would start each other for ever: ",
 		"{a: {document: d, triggers: [after a]}}":                                                  "a: the tasks would start each other for ever: a -> a",
 	} {
-		f, err := taskspec.ParseFile([]byte("tasks: " + text))
+		f, err := taskspec.ParseFile([]byte("tasks: "+text), fsm.FeatureLevel)
 		testkit.OK(t, err)
 		if _, ok := f.Tasks["load"]; !ok {
 			f.Tasks["load"] = now[0].TaskSpec
@@ -205,7 +206,7 @@ func checkExport(t *testing.T, text string) {
 	if err != nil {
 		t.Fatalf("YAML of a task with %q = %v, want success", text, err)
 	}
-	again, err := taskspec.ParseFile(file)
+	again, err := taskspec.ParseFile(file, fsm.FeatureLevel)
 	if d := cmp.Diff(f, again); err != nil || d != "" {
 		t.Fatalf("%q: %v (-exported +imported):\n%s\n%s", text, err, d, file)
 	}
@@ -264,7 +265,7 @@ func TestImportAcceptsDirectWritesAndNamesTheRuleForAProgramsName(t *testing.T) 
 		"{program: export, every: 1h, writes: [direct, data/*]}": `"direct" is not a valid file pattern`,
 		"{program: EXPORT, every: 1h}":                           "a-z, 0-9",
 	} {
-		f, err := taskspec.ParseFile([]byte("tasks: {t: " + task + "}"))
+		f, err := taskspec.ParseFile([]byte("tasks: {t: "+task+"}"), fsm.FeatureLevel)
 		testkit.OK(t, err)
 
 		changes := f.Changes(nil, false)
@@ -275,10 +276,47 @@ func TestImportAcceptsDirectWritesAndNamesTheRuleForAProgramsName(t *testing.T) 
 	}
 }
 
-func TestDirectWritesAskForAnUpgradeBelowTheirLevel(t *testing.T) {
-	direct := []string{fsm.WritesDirect}
-	if err := taskspec.CheckLevel(direct, fsm.LevelDirectWrites-1); err == nil || !strings.Contains(err.Error(), "upgrade") {
-		t.Errorf("CheckLevel below the level = %v, want advice to upgrade", err)
+func TestNewerFieldsAskForAnUpgradeBelowTheirLevel(t *testing.T) {
+	for level, spec := range map[uint32]api.TaskSpec{
+		fsm.LevelDirectWrites: {Writes: []string{" direct"}},
+		fsm.LevelRetries:      {RetryDelay: api.Duration(time.Minute)},
+	} {
+		if _, err := taskspec.ForLevel(spec, level-1); err == nil || !strings.Contains(err.Error(), "upgrade") {
+			t.Errorf("ForLevel below level %d = %v, want advice to upgrade", level, err)
+		}
+		_, err := taskspec.ForLevel(spec, level)
+		testkit.OK(t, err)
 	}
-	testkit.OK(t, taskspec.CheckLevel(direct, fsm.LevelDirectWrites))
+}
+
+func TestPostAndPatchGetOneAttemptByDefaultFromTheirLevel(t *testing.T) {
+	for task, want := range map[string][2]int{
+		"{http: {url: u, method: POST}}":              {3, 1},
+		"{http: {url: u, method: PATCH}}":             {3, 1},
+		"{http: {url: u, method: POST}, attempts: 3}": {3, 3},
+		"{http: {url: u, method: PUT}}":               {3, 3},
+		"{http: {url: u}}":                            {3, 3},
+		"{document: d}":                               {3, 3},
+	} {
+		for i, level := range []uint32{fsm.LevelRetries - 1, fsm.LevelRetries} {
+			f, err := taskspec.ParseFile([]byte("tasks: {t: "+task+"}"), level)
+			testkit.OK(t, err)
+			if got := f.Tasks["t"].Attempts; got != want[i] {
+				t.Errorf("at level %d, %s has %d attempts, want %d", level, task, got, want[i])
+			}
+		}
+	}
+}
+
+func TestEditToPostKeepsOnlyAttemptsThatWereChosen(t *testing.T) {
+	for _, c := range []struct {
+		method       string
+		stored, want int
+	}{{"GET", 3, 1}, {"GET", 5, 5}, {"POST", 3, 3}, {"PATCH", 3, 3}} {
+		spec := taskspec.ForEdit(api.TaskSpec{HTTP: &api.HTTPCall{Method: c.method}, Attempts: c.stored})
+		spec.HTTP.Method = "POST"
+		if got := taskspec.WithDefaults(spec).Attempts; got != c.want {
+			t.Errorf("a %s with %d attempts has %d as a POST, want %d", c.method, c.stored, got, c.want)
+		}
+	}
 }

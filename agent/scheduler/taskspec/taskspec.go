@@ -3,6 +3,7 @@
 package taskspec
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -42,17 +43,46 @@ func Writes(patterns []string) []string {
 	return slices.Compact(out)
 }
 
-// CheckLevel returns an error if a cluster at a feature level does not support canonical write patterns yet. The state would call them invalid.
-func CheckLevel(writes []string, level uint32) error {
-	if level < fsm.LevelDirectWrites && slices.Contains(writes, fsm.WritesDirect) {
-		return fmt.Errorf("direct writes need feature level %d, and the cluster is at level %d: upgrade all nodes first",
-			fsm.LevelDirectWrites, level)
+// ForLevel returns a spec with the attempts that it gets in a cluster at a feature level. It returns an error if the spec needs a
+// higher level, because the state's own rejection would not name the field.
+func ForLevel(t api.TaskSpec, level uint32) (api.TaskSpec, error) {
+	const needs = "%s feature level %d, and the cluster is at level %d: upgrade all nodes first"
+	switch {
+	case level < fsm.LevelDirectWrites && slices.Contains(Writes(t.Writes), fsm.WritesDirect):
+		return t, fmt.Errorf(needs, "direct writes need", fsm.LevelDirectWrites, level)
+	case level < fsm.LevelRetries && t.RetryDelay != 0:
+		return t, fmt.Errorf(needs, "a retry delay needs", fsm.LevelRetries, level)
 	}
-	return nil
+
+	t.Attempts = attemptsAt(t, level)
+	return t, nil
+}
+
+// attemptsAt returns a task's attempts, or their default at a feature level. Below fsm.LevelRetries, a single attempt would be spent
+// on a refused connection.
+func attemptsAt(t api.TaskSpec, level uint32) int {
+	if sendsOnce(t) && level >= fsm.LevelRetries {
+		return cmp.Or(t.Attempts, 1)
+	}
+	return cmp.Or(t.Attempts, defaultAttempts)
+}
+
+// IsSentOnce reports whether a call with this method is sent only once by default, because its server would do the work again.
+func IsSentOnce(method string) bool { return method == http.MethodPost || method == http.MethodPatch }
+
+func sendsOnce(t api.TaskSpec) bool { return t.HTTP != nil && IsSentOnce(t.HTTP.Method) }
+
+// ForEdit returns a stored task without its attempts if they are the default at every feature level. An edit that makes it a POST then
+// does not keep attempts that no one has asked for.
+func ForEdit(t api.TaskSpec) api.TaskSpec {
+	if t.Attempts == defaultAttempts && !sendsOnce(t) {
+		t.Attempts = 0
+	}
+	return t
 }
 
 // WithDefaults fills in the defaults and writes every value as the API shows it, so that two specs
-// of the same task are equal.
+// of the same task are equal. The defaults are those of the newest feature level; for a cluster, call ForLevel first.
 func WithDefaults(t api.TaskSpec) api.TaskSpec {
 	t.Start = t.Start.UTC()
 	t.Writes = Writes(t.Writes)
@@ -68,9 +98,7 @@ func WithDefaults(t api.TaskSpec) api.TaskSpec {
 			t.NotWhile[i] = w.String()
 		}
 	}
-	if t.Attempts == 0 {
-		t.Attempts = defaultAttempts
-	}
+	t.Attempts = attemptsAt(t, fsm.FeatureLevel)
 	if t.Timeout == 0 {
 		t.Timeout = api.Duration(defaultTimeout)
 	}
@@ -115,7 +143,7 @@ func Row(name string, t api.TaskSpec) (fsm.Task, error) {
 		Name: Name(name), Document: t.Document, Engine: t.Engine, Tag: t.Tag, Cron: t.Cron, Every: t.Every.D(), Zone: t.Zone,
 		Start: fsm.StampOf(t.Start), Attempts: t.Attempts, Timeout: t.Timeout.D(), CatchUp: t.CatchUp.D(),
 		Overlap: fsm.Overlap(t.Overlap), Missed: fsm.Missed(t.Missed),
-		Program: t.Program, Spread: fsm.Spread(t.Spread), Priority: t.Priority, Labels: t.Labels,
+		Program: t.Program, Spread: fsm.Spread(t.Spread), Priority: t.Priority, Labels: t.Labels, RetryDelay: t.RetryDelay.D(),
 	}
 	for _, text := range t.Triggers {
 		g, err := fsm.ParseTrigger(text)
@@ -160,7 +188,7 @@ func Of(t *fsm.Task, files *fsm.TaskFiles) api.TaskSpec {
 		Document: t.Document, Engine: t.Engine, Tag: t.Tag, Cron: t.Cron, Every: api.Duration(t.Every), Zone: t.Zone,
 		Start: t.Start.Time(), Attempts: t.Attempts, Timeout: api.Duration(t.Timeout), CatchUp: api.Duration(t.CatchUp),
 		Overlap: string(t.Overlap), Missed: string(t.Missed), Program: t.Program, Spread: string(t.Spread),
-		Priority: t.Priority, Labels: t.Labels,
+		Priority: t.Priority, Labels: t.Labels, RetryDelay: api.Duration(t.RetryDelay),
 	}
 	if files != nil {
 		out.Writes = files.Writes

@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -51,7 +52,9 @@ func taskFlags() []cli.Flag {
 		command.StringFlag("spread", "WHERE", "one: run on one node or engine; in-turn or at-once: run on every engine that has the "+
 			"document, or on every node for URLs and programs (default one)"),
 		command.InRange(command.IntFlag("priority", "lower numbers run first when tasks wait for a node, 1 to 1000 (default 100)"), 1, 1000),
-		command.InRange(command.IntFlag("attempts", "maximum number of attempts per run, 1 to 100 (default 3)"), 1, 100),
+		command.InRange(command.IntFlag("attempts",
+			"maximum number of attempts per run, 1 to 100 (default 3, or 1 for POST and PATCH)"), 1, 100),
+		command.DurationFlag("retry-delay", "pause between attempts, 1s to 24h; with 0, it starts at 2s and doubles (default 0)"),
 		command.DurationInRange(command.DurationFlag("attempt-timeout",
 			"time limit for one attempt, at most 168h, or 24h for a reload (default 1h)"), 7*24*time.Hour),
 		command.DurationInRange(command.DurationFlag("catch-up",
@@ -77,8 +80,10 @@ func validDocument(name string) bool {
 }
 
 func taskAdd(c *command.Call) error {
-	warnOfGlobalTimeout(c)
 	var spec api.TaskSpec
+	if err := checkGlobalTimeout(c, spec); err != nil {
+		return err
+	}
 	if err := applyTaskFlags(c, &spec); err != nil {
 		return err
 	}
@@ -94,7 +99,7 @@ func taskAdd(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if spec.HTTP != nil && !c.CLI.IsSet("attempts") {
+	if spec.HTTP != nil && t.Attempts > 1 && !c.CLI.IsSet("attempts") {
 		fmt.Fprintln(c.Stderr, "note: a call that times out or is interrupted is repeated, although the server may still be working; "+
 			"--attempts 1 prevents that")
 	}
@@ -133,8 +138,10 @@ func taskSet(c *command.Call) error {
 				"task %s is scheduled by the trigger %q, which --cron and --every do not replace", t.Name, t.Triggers[i])
 		}
 	}
-	warnOfGlobalTimeout(c)
-	return tasks.Set(t.Name, t.Etag, t.TaskSpec, applyTaskFlags)
+	if err := checkGlobalTimeout(c, t.TaskSpec); err != nil {
+		return err
+	}
+	return tasks.Set(t.Name, t.Etag, taskspec.ForEdit(t.TaskSpec), applyTaskFlags)
 }
 
 // repeats reports whether a trigger is an enabled schedule.
@@ -143,11 +150,22 @@ func repeats(trigger string) bool {
 	return (kind == "cron" || kind == "every") && !strings.HasSuffix(trigger, " off")
 }
 
-// warnOfGlobalTimeout warns if --timeout may be meant for the task, whose field has that name in an export.
-func warnOfGlobalTimeout(c *command.Call) {
-	if c.CLI.IsSet("timeout") && !c.CLI.IsSet("attempt-timeout") {
-		fmt.Fprintln(c.Stderr, "warning: --timeout limits only this command's requests; use --attempt-timeout to limit the task's runs")
+// checkGlobalTimeout warns if --timeout may be meant for the task, whose field has that name in an export. It returns a usage error if
+// runs would then be stopped earlier than the user expects.
+func checkGlobalTimeout(c *command.Call, spec api.TaskSpec) error {
+	if !c.CLI.IsSet("timeout") || c.CLI.IsSet("attempt-timeout") {
+		return nil
 	}
+
+	given, limit := api.Duration(c.CLI.Duration("timeout")), taskspec.WithDefaults(spec).Timeout
+	if given > limit {
+		next := fmt.Sprintf("use --attempt-timeout %s for longer attempts, or add --attempt-timeout %s to keep the limit", given, limit)
+		return command.Usage(next,
+			"--timeout %s limits only this command's requests, and the task's attempts would be stopped after %s", given, limit)
+	}
+
+	fmt.Fprintln(c.Stderr, "warning: --timeout limits only this command's requests; use --attempt-timeout to limit the task's runs")
+	return nil
 }
 
 // applyTaskFlags changes the fields of spec whose flags are given, and validates the result.
@@ -173,6 +191,9 @@ func applyTaskFlags(c *command.Call, spec *api.TaskSpec) error {
 		*field = cmp.Or(api.Duration(c.CLI.Duration(flag)), *field) // the flags reject zero
 	}
 	spec.Attempts, spec.Priority = cmp.Or(c.CLI.Int("attempts"), spec.Attempts), cmp.Or(c.CLI.Int("priority"), spec.Priority)
+	if c.CLI.IsSet("retry-delay") {
+		spec.RetryDelay = api.Duration(c.CLI.Duration("retry-delay"))
+	}
 	var err error
 	if spec.HTTP, err = taskCall(c, spec.HTTP); err != nil {
 		return err
@@ -294,7 +315,8 @@ func taskImport(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	f, err := taskspec.ParseFile(text)
+	cluster, _ := command.Invoke(c, c.API.Cluster) // A limited token may not read it, but cannot create calls either.
+	f, err := taskspec.ParseFile(text, cmp.Or(cluster.FeatureLevel, fsm.FeatureLevel))
 	if err != nil {
 		return command.ImportError(c.Arg(0), "use the format of usher task export", err)
 	}

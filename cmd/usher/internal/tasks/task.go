@@ -310,12 +310,15 @@ func groupText(g *api.DirectGroup) string {
 // taskPrint prints a task, followed by at most due upcoming run times.
 func taskPrint(c *command.Call, t api.Task, due int) error {
 	return c.PrintState(t, t.Meta, func(o *output.Printer) {
-		last, number := "", ""
+		last, number, apart := "", "", ""
 		if t.Last != nil {
 			last = t.Last.State + " " + c.RelativeTime(lastRunTime(*t.Last))
 		}
 		if t.Priority != 0 {
 			number = strconv.Itoa(t.Priority)
+		}
+		if t.RetryDelay != 0 {
+			apart = ", " + t.RetryDelay.String() + " apart"
 		}
 		o.Facts(
 			"task", t.Name,
@@ -333,7 +336,7 @@ func taskPrint(c *command.Call, t api.Task, due int) error {
 			"usually", runTime(t.Usual),
 			"engine", t.Engine,
 			"tag", t.Tag,
-			"attempts", fmt.Sprintf("%d of at most %s each", t.Attempts, t.Timeout),
+			"attempts", fmt.Sprintf("%d of at most %s each%s", t.Attempts, t.Timeout, apart),
 			"catch-up", t.CatchUp.String(),
 			"overlap", t.Overlap,
 			"missed", t.Missed,

@@ -16,7 +16,7 @@
 // Each arrow is a compare-and-set command, so only the state matters: a leader keeps nothing
 // that the next one needs, a repeated or late command is refused, and an attempt starts at most
 // once. The fence F is the revision of the claim. It is passed to the engine, which refuses a
-// lower one than it has seen.
+// lower one than it has seen. So reloads of one document wait for each other: see turns.go.
 //
 // A worker aborts the work fsm.LeaseAbort after it sent the last renewal that was acknowledged;
 // the leader waits for fsm.LeaseLost after the timestamp of that renewal. The difference is the

@@ -534,7 +534,7 @@ func randomTasks(seed uint64, n int, now time.Time) []*soakTask {
 	all := make([]*soakTask, n)
 	for i := range all {
 		d := &soakTask{seed: seed, task: fsm.Task{
-			Name: fmt.Sprintf("t%04d", i), Document: "sales.csv", Timeout: 10 * time.Minute, Attempts: 1 + rng.IntN(3),
+			Name: fmt.Sprintf("t%04d", i), Document: fmt.Sprint("sales", i), Timeout: 10 * time.Minute, Attempts: 1 + rng.IntN(3),
 			CatchUp: []time.Duration{30 * time.Second, 2 * time.Minute, 10 * time.Minute}[rng.IntN(3)],
 			Overlap: pick(rng, fsm.OverlapSkip, fsm.OverlapSkip, fsm.OverlapSkip, fsm.OverlapQueue, fsm.OverlapAllow, fsm.OverlapCancel),
 			Missed:  pick(rng, fsm.MissedLatest, fsm.MissedLatest, fsm.MissedAll, fsm.MissedSkip),

@@ -323,6 +323,11 @@ func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, p
 		cancel(nil)
 		<-kept
 	}()
+
+	// The attempt's timeout begins only with its work, so waiting cannot use it up.
+	if err := j.awaitTurn(ctx); err != nil {
+		return Outcome{Err: err}, false
+	}
 	if j.cfg.Files == nil {
 		return j.work(ctx, endLease), false
 	}

@@ -45,7 +45,6 @@ type Runner struct {
 	vault   *vault.Vault
 	calls   *Caller
 	outputs *output.Store
-	turns   turns
 
 	runProgram func(ctx context.Context, name string) error // see Config.RunProgram
 
@@ -214,19 +213,13 @@ func (r *Runner) dispatch(ctx context.Context, j scheduler.Job, out io.Writer) s
 // MaxReload is the longest timeout that the engine API allows. Tasks may have longer ones.
 const MaxReload = 24 * time.Hour
 
-// reload makes a local engine reload a document. Reloads of the same document are serialized, because the engine would abort the
-// one with the lower fencing token.
+// reload makes a local engine reload a document. The scheduler runs those of one document in turn.
 func (r *Runner) reload(ctx context.Context, j scheduler.Job, out io.Writer) scheduler.Outcome {
 	engines, _ := r.current()
 	i := slices.IndexFunc(engines, func(e *engine.Engine) bool { return e.Name() == j.Engine })
 	if i < 0 {
 		return scheduler.Outcome{Err: fmt.Errorf("this node has no engine %q", j.Engine)}
 	}
-	endTurn, err := r.turns.take(ctx, j.Engine, j.Document)
-	if err != nil {
-		return scheduler.Outcome{Err: err}
-	}
-	defer endTurn()
 	values := map[string]string{}
 	for _, v := range j.Values {
 		values[v.Key] = v.Value

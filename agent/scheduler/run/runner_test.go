@@ -7,10 +7,8 @@ import (
 	"net/url"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -80,28 +78,6 @@ func runnerWith(t *testing.T, h func(http.ResponseWriter, engine.ReloadRequest))
 		engine.Options{Dial: c.transport.DialContext})
 	testkit.OK(t, err)
 	return &Runner{engines: []*engine.Engine{e}}
-}
-
-// An engine aborts a reload when it gets another one for the same document, so they must take turns.
-func TestReloadsOfOneDocumentRunOneAtATime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := runnerWith(t, func(w http.ResponseWriter, _ engine.ReloadRequest) {
-			time.Sleep(time.Minute)
-			w.WriteHeader(http.StatusNoContent)
-		})
-		var all sync.WaitGroup
-		began := time.Now()
-		for i, document := range []string{"sales", "sales", "sales", "stock"} {
-			all.Go(func() {
-				o := r.reload(t.Context(), scheduler.Job{Engine: "e", Document: document, Fence: uint64(i + 1), Timeout: time.Hour}, io.Discard)
-				if took, want := time.Since(began), time.Duration(i%3+1)*time.Minute; o.Err != nil || took != want {
-					t.Errorf("reload %d ended after %s with %v, want %s", i, took, o.Err, want)
-				}
-			})
-			synctest.Wait()
-		}
-		all.Wait()
-	})
 }
 
 // A stale fencing token is not a permanent error, because the next attempt has a higher token than the competing reload.

@@ -87,7 +87,7 @@ func (a *Agent) openGossip(r *running) (err error) {
 		Delivers:  transport.Delivers,
 		Leads:     func(id peer.ID) bool { return id == r.store.Leader() },
 		Votes:     func() bool { return r.store.VotesWith(n.Self) },
-		Large:     func() bool { v := n.View(); return consensus.Large(v, len(v.Nodes())) },
+		Large:     func() bool { return consensus.Large(len(n.View().Nodes())) },
 		Joining:   a.joining,
 		StateWait: a.stateWait,
 		Log:       logs.For(n.Log, "gossip"), Registerer: a.registry,

@@ -174,7 +174,7 @@ func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Clie
 func isNewInLargeCluster(v fsm.View, id peer.ID, now time.Time) bool {
 	row := v.Node(id)
 	isNew := row == nil || now.Sub(row.Joined.Time()).Abs() < time.Minute
-	return isNew && consensus.Large(v, len(v.Nodes()))
+	return isNew && consensus.Large(len(v.Nodes()))
 }
 
 // countRuns counts the running tasks, and the tasks that need attention for a failure in the minute starting at began. It counts

@@ -189,7 +189,7 @@ func (a *Autopilot) drained(view fsm.View, n *fsm.Node, l peer.Load, now time.Ti
 	if !ok {
 		since = now
 		// In a large cluster, load reports from before the drain may still be on their way, so distrust the reports for longer.
-		if consensus.Large(view, len(view.Nodes())) {
+		if consensus.Large(len(view.Nodes())) {
 			since = now.Add(membership.RingDelay)
 		}
 		a.drainingSince[n.ID] = since

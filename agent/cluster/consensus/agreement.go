@@ -25,8 +25,12 @@ type Difference struct {
 	Revision uint64 // the revision at which the difference was first seen
 }
 
-// agreement tracks which nodes' states differ from this node's. The zero value is ready to use and safe for concurrent use.
+// agreement tracks which nodes' states differ from this node's. Its goroutine compares the checksums. It only reports a difference,
+// because it cannot know which state is right.
 type agreement struct {
+	local *replica
+	hub   *pulse.Hub
+
 	mu         sync.Mutex
 	whole      pulse.Whole
 	divergence map[peer.ID]divergence
@@ -36,8 +40,7 @@ type agreement struct {
 type divergence struct{ chain, whole uint64 }
 
 // Differing returns the nodes whose state differs from this node's, sorted by ID.
-func (s *Store) Differing() []Difference {
-	a := &s.agreement
+func (a *agreement) Differing() []Difference {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var out []Difference
@@ -49,25 +52,27 @@ func (s *Store) Differing() []Difference {
 	return out
 }
 
-// compareStates periodically compares state checksums with the other nodes until the store closes.
-func (s *Store) compareStates() {
+// run periodically compares state checksums with the other nodes until the store closes.
+func (a *agreement) run() {
 	for {
 		select {
 		case <-cadence.Next(compareEvery):
-		case <-s.stop:
+		case <-a.local.life.stop:
 			return
 		}
-		if v, ok := s.cfg.FSM.TakeHourly(); ok {
-			s.agreement.setWhole(pulse.Whole{Revision: v.Revision(), Sum: uint64(v.WholeSum())})
+
+		if v, ok := a.local.state.TakeHourly(); ok {
+			a.setWhole(pulse.Whole{Revision: v.Revision(), Sum: uint64(v.WholeSum())})
 		}
+
 		reported := map[peer.ID]pulse.State{}
-		for _, id := range s.otherMembers() {
-			if b, ok := s.pulse.Latest(id); ok {
+		for _, id := range a.local.otherMembers() {
+			if b, ok := a.hub.Latest(id); ok {
 				reported[id] = b.State
 			}
 		}
-		for _, d := range s.agreement.compare(reported, s.cfg.FSM.ChainSum) {
-			s.log.Error().Str(logs.Peer, string(d.Node)).Uint64(logs.Revision, d.Revision).
+		for _, d := range a.compare(reported, a.local.state.ChainSum) {
+			a.local.log.Error().Str(logs.Peer, string(d.Node)).Uint64(logs.Revision, d.Revision).
 				Msg("the replicated state differs from another node's")
 		}
 	}

@@ -34,7 +34,7 @@ func TestSlowAttemptIsRetriedWithoutReportingNoQuorum(t *testing.T) {
 		defer c.stopAll()
 		m := c.others(c.leader(""))[0]
 		tries := 0
-		m.store.cfg.Forward = slowForwarder{forwarder{c, m.id}, leaderlessWait + time.Second, &tries}
+		m.store.forward = slowForwarder{forwarder{c, m.id}, leaderlessWait + time.Second, &tries}
 		if _, err := m.store.Apply(t.Context(), put("a")); err != nil || tries != 2 {
 			t.Errorf("Apply made %d attempts and returned %v, want 2 and no error", tries, err)
 		}
@@ -81,7 +81,7 @@ func TestOutcomeStaysUnknownIfRetryIsRefused(t *testing.T) {
 		m := c.others(c.leader(""))[0]
 		for _, end := range []error{ErrBusy, ErrDenied, ErrClosed} {
 			tries := 0
-			m.store.cfg.Forward = brokenForwarder{forwarder{c, m.id}, end, &tries}
+			m.store.forward = brokenForwarder{forwarder{c, m.id}, end, &tries}
 			if _, err := m.store.Apply(t.Context(), put("a")); !errors.Is(err, ErrUnknown) || !errors.Is(err, end) || tries != 2 {
 				t.Errorf("retry fails with %v: Apply made %d attempts and returned %v, want 2, and that error with ErrUnknown",
 					end, tries, err)
@@ -89,7 +89,7 @@ func TestOutcomeStaysUnknownIfRetryIsRefused(t *testing.T) {
 		}
 		refused := &fsm.Error{Code: fsm.CodeConflict, Message: "no"}
 		tries := 0
-		m.store.cfg.Forward = brokenForwarder{forwarder{c, m.id}, refused, &tries}
+		m.store.forward = brokenForwarder{forwarder{c, m.id}, refused, &tries}
 		if _, err := m.store.Apply(t.Context(), put("a")); errors.Is(err, ErrUnknown) || !errors.Is(err, refused) {
 			t.Errorf("Apply = %v, want the state machine's rejection without ErrUnknown", err)
 		}

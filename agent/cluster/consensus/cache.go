@@ -34,18 +34,6 @@ func CachedView(path string, log zerolog.Logger) (fsm.View, bool) {
 	return fsm.View{}, false
 }
 
-// HadCache reports whether the store found a state.cache from a time when this node had caught up. A cache that records no
-// start of this node was written while the node replayed history, and is good only for finding the other nodes.
-func (s *Store) HadCache() bool { return s.cached != nil && s.bootIn(*s.cached) > 0 }
-
-// bootIn returns the number of this node's latest start in v, or 0.
-func (s *Store) bootIn(v fsm.View) uint64 {
-	if self := v.Node(s.cfg.Self); self != nil {
-		return self.Boot
-	}
-	return 0
-}
-
 // readCache returns the cached view, or nil. A corrupt cache is not an error, because the live state will replace it; the file is
 // renamed and kept for inspection.
 func readCache(path string, log zerolog.Logger) *fsm.View {
@@ -91,57 +79,74 @@ func doorRowsOf(v fsm.View) doorRows {
 	return b
 }
 
-// keepCache writes the cache a second after a change that doors need, at most every ten seconds for other changes, and once more at
+// cacheWriter keeps state.cache up to date. It never replaces the file with an older state. Only its goroutine uses it.
+type cacheWriter struct {
+	local *replica
+	path  string
+	boot  uint64 // the number of this start of the node
+
+	written uint64        // the revision that is in the file
+	known   doorRows      // fingerprint at the last write attempt
+	at      time.Time     // time of the last write attempt
+	took    time.Duration // its duration
+}
+
+// run writes the cache a second after a change that doors need, at most every ten seconds for other changes, and once more at
 // shutdown. The first write happens as soon as there is any state, so that a node that is killed right after joining still knows
 // the other nodes when it restarts.
-func (s *Store) keepCache() {
-	for v := s.cfg.FSM.View(); v.Cluster() == nil; v = s.cfg.FSM.View() {
+func (w *cacheWriter) run() {
+	state, stop := w.local.state, w.local.life.stop
+	for v := state.View(); v.Cluster() == nil; v = state.View() {
 		select {
 		case <-v.Newer():
-		case <-s.stop:
+		case <-stop:
 			return
 		}
 	}
-	var (
-		written uint64    // the revision that is in the file
-		known   doorRows  // fingerprint at the last write attempt
-		at      time.Time // time of the last write attempt
-		took    time.Duration
-	)
-	for wait, ended := cacheFirst, false; !ended; wait = max(cacheSoon, 20*took) { // write a large cache less often
-		t := time.NewTimer(wait)
+
+	for wait, ended := cacheFirst, false; !ended; wait = max(cacheSoon, 20*w.took) { // write a large cache less often
 		select {
-		case <-t.C:
-		case <-s.stop:
+		case <-time.After(wait):
+		case <-stop:
 			ended = true
 		}
-		t.Stop()
-		v := s.cfg.FSM.View()
-		now := doorRowsOf(v)
-		// While the log is replayed, the live state is older than the cache and must not replace it.
-		old := s.cached != nil && v.Revision() < s.cached.Revision()
-		if boot := s.bootIn(v); !s.HadCache() && boot > 0 && boot < s.cfg.Pulse.Boot {
-			// This state predates the node's current start. If it were cached, the next start would mistake it for the current state.
-			old = true
-		}
-		urgent := ended || now != known
-		if v.Cluster() != nil && !old && v.Revision() != written && (urgent || time.Since(at) >= cacheInterval) {
-			at = time.Now()
-			if err := writeCache(s.cfg.Cache, v); err != nil {
-				s.log.Error().Func(logs.Notify("state cache")).Err(err).Msg("cannot write the state cache")
-			} else {
-				written = v.Revision()
-			}
-			known, took = now, time.Since(at)
-		}
-		if ended || v.Revision() != written {
+
+		v := state.View()
+		w.writeIfDue(v, ended)
+		if ended || v.Revision() != w.written {
 			continue
 		}
+
 		select { // the cache is current, so wait for a change
 		case <-v.Newer():
-		case <-s.stop: // run the loop once more, to write any last change before shutdown
+		case <-stop: // run the loop once more, to write any last change before shutdown
 		}
 	}
+}
+
+// writeIfDue writes v if it has changes that doors need, if the last write was long ago, or if this is the last chance.
+func (w *cacheWriter) writeIfDue(v fsm.View, isLast bool) {
+	rows := doorRowsOf(v)
+	isDue := isLast || rows != w.known || time.Since(w.at) >= cacheInterval
+	if !isDue || v.Revision() == w.written || w.isOutdated(v) {
+		return
+	}
+
+	w.at = time.Now()
+	if err := writeCache(w.path, v); err != nil {
+		w.local.log.Error().Func(logs.Notify("state cache")).Err(err).Msg("cannot write the state cache")
+	} else {
+		w.written = v.Revision()
+	}
+	w.known, w.took = rows, time.Since(w.at)
+}
+
+// isOutdated reports whether the live state v is still being replayed from the log.
+func (w *cacheWriter) isOutdated(v fsm.View) bool {
+	// If a state from before the node's current start were cached, the next start would mistake it for the current state.
+	boot := w.local.bootIn(v)
+	predatesStart := !w.local.HadCache() && boot > 0 && boot < w.boot
+	return v.Cluster() == nil || w.local.isBehindCache(v) || predatesStart
 }
 
 func writeCache(path string, v fsm.View) error {

@@ -71,9 +71,6 @@ func openCatchUp(s *disk.Stores, stable raft.StableStore) (*catchUp, error) {
 	return c, nil
 }
 
-// StartedEmpty reports whether this node had to catch up from an empty log when the store was opened.
-func (s *Store) StartedEmpty() bool { return s.trans.catchUp.wasNeeded }
-
 // save records that this node still has to catch up, and its target.
 func (c *catchUp) save() error {
 	b := binary.BigEndian.AppendUint64(nil, c.term)

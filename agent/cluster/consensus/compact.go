@@ -60,64 +60,59 @@ func trailing(room, bytes, entries int64) uint64 {
 	return uint64(min(max(room*entries/max(bytes, 1), trailingMin), trailingMax))
 }
 
-// compact takes a snapshot whenever the log exceeds its budget, until the store closes.
-func (s *Store) compact() {
+// compactor takes a snapshot whenever the log exceeds its budget.
+type compactor struct {
+	local  *replica
+	budget int64 // see Config.LogBudget
+	growth *logGrowth
+}
+
+func newCompactor(local *replica, budget int64) *compactor {
+	c := &compactor{local: local, budget: budget}
+	c.growth = newLogGrowth(c.nextBudget())
+	return c
+}
+
+// nextBudget returns by how many bytes the log may grow after the newest snapshot.
+func (c *compactor) nextBudget() int64 {
+	list, err := c.local.stores.Snapshots.List()
+	if err != nil || len(list) == 0 {
+		return c.budget
+	}
+	return max(c.budget, list[0].Size)
+}
+
+// run compacts the log until the store closes.
+func (c *compactor) run() {
 	again := snapshotRetryFirst
 	for {
 		select {
-		case <-s.growth.full:
-		case <-s.stop:
+		case <-c.growth.full:
+		case <-c.local.life.stop:
 			return
 		}
-		bytes, entries := s.growth.bytes.Swap(0), s.growth.entries.Swap(0)
-		s.keepTrailing(trailing(s.growth.budget.Load()/4, bytes, entries))
-		err := s.raft.Snapshot().Error()
-		s.keepTrailing(trailingMax)
+
+		bytes, entries := c.growth.bytes.Swap(0), c.growth.entries.Swap(0)
+		c.keepTrailing(trailing(c.growth.budget.Load()/4, bytes, entries))
+		err := c.local.raft.Snapshot().Error()
+		c.keepTrailing(trailingMax)
+
 		switch {
 		case err == nil:
 			again = snapshotRetryFirst
-			s.log.Debug().Int64("bytes", bytes).Int64("entries", entries).Msg("log compacted")
+			c.local.log.Debug().Int64("bytes", bytes).Int64("entries", entries).Msg("log compacted")
 		case errors.Is(err, raft.ErrRaftShutdown), errors.Is(err, raft.ErrNothingNewToSnapshot):
 		default:
-			s.log.Warn().Err(err).Dur("again_in", again).Msg("snapshot failed; the log grows until the next one")
-			pause(s.life, again)
+			c.local.log.Warn().Err(err).Dur("again_in", again).Msg("snapshot failed; the log grows until the next one")
+			pause(c.local.life.ctx, again)
 			again = min(2*again, snapshotRetryMax)
-			s.growth.addBack(bytes, entries)
+			c.growth.addBack(bytes, entries)
 		}
-		s.growth.budget.Store(max(s.cfg.LogBudget, s.newestSnapshot().Size))
+		c.growth.budget.Store(c.nextBudget())
 	}
 }
 
 // keepTrailing sets how many entries stay in the log after a snapshot.
-func (s *Store) keepTrailing(entries uint64) {
-	s.reloadRaftConfig(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = entries })
-}
-
-// reloadRaftConfig changes the settings that Raft can reload at run time.
-func (s *Store) reloadRaftConfig(change func(*raft.ReloadableConfig)) {
-	s.config.Lock()
-	defer s.config.Unlock()
-	rc := s.raft.ReloadableConfig()
-	change(&rc)
-	if err := s.raft.ReloadConfig(rc); err != nil {
-		s.log.Error().Err(err).Msg("raft rejected the new settings") // a bug, because our values are always valid
-	}
-}
-
-// newestSnapshot returns the metadata of the newest snapshot, or the zero value if there is none.
-func (s *Store) newestSnapshot() raft.SnapshotMeta {
-	list, err := s.cfg.Stores.Snapshots.List()
-	if err != nil || len(list) == 0 {
-		return raft.SnapshotMeta{}
-	}
-	return *list[0]
-}
-
-// Snapshot makes Raft write a snapshot and truncate its log now.
-func (s *Store) Snapshot() error {
-	err := s.raft.Snapshot().Error()
-	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
-		return nil
-	}
-	return err
+func (c *compactor) keepTrailing(entries uint64) {
+	c.local.reloadRaftConfig(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = entries })
 }

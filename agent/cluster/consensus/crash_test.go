@@ -18,8 +18,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// elections records the term and time of vote requests from candidates that did not wait for an election timeout.
-type elections struct {
+// earlyElections records the term and time of vote requests from candidates that did not wait for an election timeout.
+type earlyElections struct {
 	mu    sync.Mutex
 	terms []uint64
 	at    []time.Time
@@ -31,7 +31,7 @@ type elections struct {
 }
 
 // during runs do, a planned leadership transfer, and excludes its elections from the count.
-func (e *elections) during(do func()) {
+func (e *earlyElections) during(do func()) {
 	e.mu.Lock()
 	n := len(e.at)
 	e.mu.Unlock()
@@ -43,7 +43,7 @@ func (e *elections) during(do func()) {
 }
 
 // watch records the vote requests that a member receives, until its Raft shuts down.
-func (e *elections) watch(m *member) {
+func (e *earlyElections) watch(m *member) {
 	m.store.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
@@ -134,7 +134,7 @@ func TestHungLeaderIsReplacedOnlyAfterTimeout(t *testing.T) {
 		c.net.SetDelay(time.Millisecond)
 		l := c.leader("")
 		time.Sleep(2 * time.Second)
-		var e elections
+		var e earlyElections
 		for _, m := range c.others(l) {
 			e.watch(m)
 		}
@@ -171,7 +171,7 @@ func TestNonVoterTakesNoPartInCrashDetection(t *testing.T) {
 		}
 		follower.refused = func(peer.ID) bool { said <- follower.id; return true }
 		// Watch from before the crash. An ordinary election whose pre-vote was missed would count as one of crash detection.
-		var e elections
+		var e earlyElections
 		for _, m := range c.others(follower) {
 			e.watch(m)
 		}
@@ -234,7 +234,7 @@ func TestSecondRankedVoterWaitsForTheFirst(t *testing.T) {
 			l := c.leader("")
 			time.Sleep(2 * time.Second)
 			first, second := c.others(l)[0], c.others(l)[1]
-			var e elections
+			var e earlyElections
 			e.watch(first)
 			e.watch(second)
 			c.muteRaft(l.id)
@@ -270,7 +270,7 @@ func TestCrashElectionsAreRateLimited(t *testing.T) {
 		c.net.SetDelay(time.Millisecond)
 		c.leader("")
 		time.Sleep(2 * time.Second)
-		var e elections
+		var e earlyElections
 		var all []*member
 		for _, i := range c.ids {
 			all = append(all, c.nodes[i])
@@ -318,7 +318,7 @@ func TestQuickLeaderRestartIsDetectedByBootNumber(t *testing.T) {
 		c.net.SetDelay(time.Millisecond)
 		l := c.leader("")
 		time.Sleep(2 * time.Second)
-		var e elections
+		var e earlyElections
 		for _, m := range c.others(l) {
 			m.refused = func(peer.ID) bool { return false }
 			e.watch(m)
@@ -338,14 +338,14 @@ func TestQuickLeaderRestartIsDetectedByBootNumber(t *testing.T) {
 
 // killed crashes the leader of five nodes and returns the elections that crash detection started. prepare is called beforehand with
 // the nodes that will survive.
-func killed(t *testing.T, prepare func(c *group, l *member, left []*member)) (e *elections, took time.Duration) {
+func killed(t *testing.T, prepare func(c *group, l *member, left []*member)) (e *earlyElections, took time.Duration) {
 	c := newGroup(t, 5)
 	defer c.stopAll()
 	c.net.SetDelay(time.Millisecond)
 	l := c.leader("")
 	time.Sleep(2 * time.Second)
 	left := c.others(l)
-	e = new(elections)
+	e = new(earlyElections)
 	for _, m := range left {
 		e.watch(m)
 	}
@@ -441,7 +441,7 @@ func TestSplitVoteIsRetriedBeforeElectionTimeout(t *testing.T) {
 		left := c.others(l)
 		c.muteRaft(l.id)
 		term := l.store.Status().Term
-		var e elections
+		var e earlyElections
 		for _, m := range left {
 			e.watch(m)
 		}
@@ -491,7 +491,7 @@ func TestReelectedLeaderIsNotReportedAsCrashed(t *testing.T) {
 		c.stand(l)
 		c.within(100*time.Millisecond, "the restarted node leads again", func() bool { return l.store.Status().IsLeader })
 		time.Sleep(50 * time.Millisecond)
-		var e elections
+		var e earlyElections
 		for _, m := range c.others(l) {
 			e.watch(m)
 		}
@@ -499,7 +499,7 @@ func TestReelectedLeaderIsNotReportedAsCrashed(t *testing.T) {
 		c.cutPulse(l.id, false)
 		time.Sleep(3 * time.Second)
 		for _, m := range c.others(l) {
-			if beat, ok := m.store.pulse.Latest(l.id); !ok || beat.Boot != l.boot {
+			if beat, ok := m.store.links.hub.Latest(l.id); !ok || beat.Boot != l.boot {
 				t.Errorf("%s does not know the leader's new boot number, want it to", m.id)
 			}
 		}
@@ -519,7 +519,7 @@ func TestWritesSurviveCrashOfEveryNewLeader(t *testing.T) {
 		c.net.SetDelay(time.Millisecond)
 		c.leader("")
 		time.Sleep(2 * time.Second)
-		var e elections
+		var e earlyElections
 		var all []*member
 		for _, i := range c.ids {
 			all = append(all, c.nodes[i])
@@ -557,7 +557,7 @@ func TestSecondRankedVoterWinsIfFirstHasOlderLog(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
 		first, second := c.others(l)[0], c.others(l)[1] // with equal logs, the voters rank in this order
-		var e elections
+		var e earlyElections
 		e.watch(first)
 		e.watch(second)
 		c.muteRaft(first.id)

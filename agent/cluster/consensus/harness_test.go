@@ -477,8 +477,8 @@ func (c *group) muteRaft(i peer.ID) {
 	c.nodes[i].noRaft.Store(true)
 	for _, other := range c.ids {
 		if other != i && c.nodes[other].store != nil {
-			c.nodes[other].store.stream.hangUp(i)
-			c.nodes[i].store.stream.hangUp(other)
+			c.nodes[other].store.conns.hangUp(i)
+			c.nodes[i].store.conns.hangUp(other)
 		}
 	}
 }

@@ -17,14 +17,14 @@ func TestHeartbeatsGoToAllFollowersTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
-		followers, election := l.store.otherMembers(), l.store.cfg.Election
+		followers, election := l.store.otherMembers(), l.store.election
 		time.Sleep(election)
 		var last time.Time
 		for range 4000 {
 			time.Sleep(election / 200)
 			synctest.Wait()
-			at, other := l.store.heartbeats.lastResponse(raft.ServerID(followers[0])),
-				l.store.heartbeats.lastResponse(raft.ServerID(followers[1]))
+			at, other := l.store.lastHeartbeat(raft.ServerID(followers[0])),
+				l.store.lastHeartbeat(raft.ServerID(followers[1]))
 			if time.Since(at) < election/20 || time.Since(other) < election/20 {
 				continue // a heartbeat may be in flight
 			}
@@ -42,14 +42,13 @@ func TestHeartbeatsGoToAllFollowersTogether(t *testing.T) {
 func TestHeartbeatsAreAlignedToASharedSchedule(t *testing.T) {
 	const ms = time.Millisecond
 	h := newHeartbeats(400 * ms)
-	if due := h.due("new"); due.After(time.Now()) {
+	if due := h.due(time.Time{}); due.After(time.Now()) {
 		t.Errorf("the first heartbeat is due in %v, want at once", time.Until(due))
 	}
 	for answered, want := range map[time.Duration]time.Duration{
 		ms: 160 * ms, 159 * ms: 160 * ms, 160 * ms: 320 * ms, 1000 * ms: 1120 * ms,
 	} {
-		h.answered.Store(raft.ServerID("a"), h.origin.Add(answered))
-		if got := h.due("a").Sub(h.origin); got != want {
+		if got := h.due(h.origin.Add(answered)).Sub(h.origin); got != want {
 			t.Errorf("answered after %v: due after %v, want %v", answered, got, want)
 		}
 	}
@@ -105,7 +104,7 @@ func TestFormerLeaderStopsSendingHeartbeats(t *testing.T) {
 			}
 			ended := time.Now()
 			time.Sleep(repeatAfter)
-			if late := l.store.heartbeats.lastResponse(raft.ServerID(others[0].id)).Sub(ended); late > 5*time.Millisecond {
+			if late := l.store.lastHeartbeat(raft.ServerID(others[0].id)).Sub(ended); late > 5*time.Millisecond {
 				t.Errorf("a heartbeat was acknowledged %v after the term ended, want at most 5ms", late)
 			}
 		})

@@ -21,6 +21,12 @@ import (
 //
 // Some requests are therefore checked and rewritten before Raft sees them, while Raft is handling no other network request.
 
+// installer makes those checks. It has no state of its own, and only the transport's pump calls it.
+type installer struct {
+	local   *replica
+	overlay *logOverlay // lets resetLogEnd show Raft a conflicting entry that is not on disk
+}
+
 // limitCommit caps a request's commit index at its last entry (Ongaro's thesis, figure 3.1: "index of last new entry").
 // hashicorp/raft would commit up to the end of its own log, which may differ from the leader's.
 func limitCommit(req *raft.AppendEntriesRequest) {
@@ -33,21 +39,21 @@ func limitCommit(req *raft.AppendEntriesRequest) {
 
 // skipKnownEntries rewrites a request that starts at the end of our snapshot so that it starts after the entries that our log
 // already has. The new request still describes the leader's log correctly, and Raft checks it as usual.
-func (s *Store) skipKnownEntries(req *raft.AppendEntriesRequest) {
+func (in installer) skipKnownEntries(req *raft.AppendEntriesRequest) {
 	if len(req.Entries) == 0 || req.PrevLogEntry == 0 {
 		return
 	}
 	before := disk.Position{Index: req.PrevLogEntry, Term: req.PrevLogTerm}
-	if s.diskLog.EndsAt(before) || s.diskLog.Has(before.Index, before.Term) {
+	if in.local.diskLog.EndsAt(before) || in.local.diskLog.Has(before.Index, before.Term) {
 		return // our log has the preceding entry, so Raft can handle the request unchanged
 	}
-	if first := req.Entries[0]; !s.diskLog.Has(first.Index, first.Term) {
-		s.allowConflict(req)
+	if first := req.Entries[0]; !in.local.diskLog.Has(first.Index, first.Term) {
+		in.allowConflict(req)
 		return
 	}
 	for len(req.Entries) > 0 {
 		e := req.Entries[0]
-		if !s.diskLog.Has(e.Index, e.Term) {
+		if !in.local.diskLog.Has(e.Index, e.Term) {
 			return
 		}
 		req.PrevLogEntry, req.PrevLogTerm, req.Entries = e.Index, e.Term, req.Entries[1:]
@@ -58,52 +64,46 @@ func (s *Store) skipKnownEntries(req *raft.AppendEntriesRequest) {
 // the request's previous entry against the snapshot, it clears that field, so that Raft accepts the request and truncates our
 // conflicting entries as usual. A snapshot holds only committed entries, so the match stays valid whatever happens before Raft
 // handles the request.
-func (s *Store) allowConflict(req *raft.AppendEntriesRequest) {
-	if snap, ok := s.snapshotEnd(); ok && snap == (disk.Position{Index: req.PrevLogEntry, Term: req.PrevLogTerm}) {
+func (in installer) allowConflict(req *raft.AppendEntriesRequest) {
+	if snap, ok := in.snapshotEnd(); ok && snap == (disk.Position{Index: req.PrevLogEntry, Term: req.PrevLogTerm}) {
 		req.PrevLogEntry, req.PrevLogTerm = 0, 0
 	}
 }
 
 // snapshotEnd returns the position of our newest snapshot. It returns false if there is none, or if the log does not continue from
 // it. Such a log came from a deposed leader and was about to be deleted when the process ended.
-func (s *Store) snapshotEnd() (disk.Position, bool) {
-	snaps, err := s.cfg.Stores.Snapshots.List()
+func (in installer) snapshotEnd() (disk.Position, bool) {
+	snaps, err := in.local.stores.Snapshots.List()
 	if err != nil || len(snaps) == 0 {
 		return disk.Position{}, false
 	}
 	end := disk.Position{Index: snaps[0].Index, Term: snaps[0].Term}
-	first, err := s.diskLog.FirstIndex()
-	return end, err == nil && (first == 0 || first == end.Index+1 || s.diskLog.Has(end.Index, end.Term))
+	first, err := in.local.diskLog.FirstIndex()
+	return end, err == nil && (first == 0 || first == end.Index+1 || in.local.diskLog.Has(end.Index, end.Term))
 }
 
 // obsoleteSnapshot reports whether our log and snapshot already cover an incoming snapshot. If so, the entries that follow it must
 // be kept (Ongaro's thesis, figure 5.3, rule 6). A snapshot older than ours can arrive late on an abandoned connection.
-func (s *Store) obsoleteSnapshot(req *raft.InstallSnapshotRequest) (term uint64, yes bool) {
-	term = s.raft.CurrentTerm()
-	if req.Term != term || s.raft.LastIndex() <= req.LastLogIndex {
+func (in installer) obsoleteSnapshot(req *raft.InstallSnapshotRequest) (term uint64, yes bool) {
+	term = in.local.raft.CurrentTerm()
+	if req.Term != term || in.local.raft.LastIndex() <= req.LastLogIndex {
 		return term, false
 	}
-	if s.diskLog.Has(req.LastLogIndex, req.LastLogTerm) {
+	if in.local.diskLog.Has(req.LastLogIndex, req.LastLogTerm) {
 		return term, true
 	}
-	snap, ok := s.snapshotEnd()
+	snap, ok := in.snapshotEnd()
 	return term, ok && (snap.Index > req.LastLogIndex || snap == disk.Position{Index: req.LastLogIndex, Term: req.LastLogTerm})
 }
 
 // hasIndex reports whether Raft's last index is at least index.
-func (s *Store) hasIndex(index uint64) bool { return s.raft.LastIndex() >= index }
-
-// diskHangs reports whether this node's disk hangs.
-func (s *Store) diskHangs() bool { return s.DiskHangs() }
-
-// DiskHangs reports whether a write to the log has been blocked for over a second.
-func (s *Store) DiskHangs() bool { return s.diskLog.Hangs() }
+func (in installer) hasIndex(index uint64) bool { return in.local.raft.LastIndex() >= index }
 
 // resetLogEnd sets Raft's cached last index to the end of the snapshot that it has just installed. Raft updates that index only
 // when it stores an entry, so it is sent the snapshot's last entry; logOverlay keeps this from changing the real log.
-func (s *Store) resetLogEnd(req *raft.InstallSnapshotRequest, call func(command any) raft.RPCResponse) {
-	s.overlay.entry.Store(&disk.Position{Index: req.LastLogIndex, Term: req.LastLogTerm})
-	defer s.overlay.entry.Store(nil)
+func (in installer) resetLogEnd(req *raft.InstallSnapshotRequest, call func(command any) raft.RPCResponse) {
+	in.overlay.entry.Store(&disk.Position{Index: req.LastLogIndex, Term: req.LastLogTerm})
+	defer in.overlay.entry.Store(nil)
 	resp := call(&raft.AppendEntriesRequest{
 		RPCHeader: req.RPCHeader, Term: req.Term,
 		Entries: []*raft.Log{{Index: req.LastLogIndex, Term: req.LastLogTerm, Type: raft.LogNoop}},
@@ -113,8 +113,8 @@ func (s *Store) resetLogEnd(req *raft.InstallSnapshotRequest, call func(command 
 		return
 	}
 	// End the process, because Raft could otherwise become leader with a gap in its log. A restart corrects Raft's last index.
-	s.cfg.Fatal(fmt.Errorf("install snapshot of entry %d: raft still reports the deleted entry %d as its last: %w",
-		req.LastLogIndex, s.raft.LastIndex(), errors.Join(resp.Error, errLogEndKept)))
+	in.local.fatal(fmt.Errorf("install snapshot of entry %d: raft still reports the deleted entry %d as its last: %w",
+		req.LastLogIndex, in.local.raft.LastIndex(), errors.Join(resp.Error, errLogEndKept)))
 }
 
 var errLogEndKept = errors.New("raft's last log index was not reset")

@@ -426,7 +426,7 @@ func TestNodeStopsIfRaftKeepsStaleLastIndexAfterSnapshot(t *testing.T) {
 				r := newFollower(t)
 				defer r.close()
 				req := &raft.InstallSnapshotRequest{LastLogIndex: 52, LastLogTerm: 4}
-				r.m.store.resetLogEnd(req, func(any) raft.RPCResponse { return c.resp })
+				r.m.store.trans.local.resetLogEnd(req, func(any) raft.RPCResponse { return c.resp })
 				if err := r.m.fatal.Load(); (err != nil) != c.fatal {
 					t.Errorf("resetLogEnd: fatal error = %v, want one: %t", err, c.fatal)
 				}

@@ -124,7 +124,7 @@ func TestHandoverWaitsForFirstEntryOfCurrentTerm(t *testing.T) {
 		next.slow.Store(int64(20 * time.Millisecond))
 		c.stand(next)
 		var begun term
-		c.within(100*time.Millisecond, "the next node leads", func() bool { begun = next.store.term.now(); return begun.ctx != nil })
+		c.within(100*time.Millisecond, "the next node leads", func() bool { begun = next.store.terms.now(); return begun.ctx != nil })
 		if next.store.diskLog.Has(next.store.raft.LastIndex(), before+1) {
 			t.Fatal("the term's first entry is on disk, want it still being written")
 		}

@@ -25,7 +25,6 @@ import (
 //
 // The fast pace returns as soon as either end clears its flag or the pulse connection ends.
 const (
-	largeLevel = 10
 	// LargeFrom is the number of nodes from which a cluster counts as large.
 	LargeFrom = 10
 
@@ -39,19 +38,24 @@ const (
 	quickenFor  = time.Minute            // how long a candidate for promotion stays at the fast pace
 )
 
-// Large reports whether a cluster with the given state and number of nodes uses the protocols for large clusters.
-func Large(v fsm.View, nodes int) bool {
-	return nodes >= LargeFrom && v.FeatureLevel() >= largeLevel
-}
+// Large reports whether a cluster with that number of nodes uses the protocols for large clusters.
+func Large(nodes int) bool { return nodes >= LargeFrom }
 
 // Awaited reports whether a node of a large cluster has joined, but has not reported its first start yet. Other nodes leave it to Raft,
 // because further handshakes would only delay its first state.
-func Awaited(v fsm.View, n *fsm.Node, nodes int) bool {
-	return n != nil && n.Boot == 0 && Large(v, nodes)
+func Awaited(n *fsm.Node, nodes int) bool {
+	return n != nil && n.Boot == 0 && Large(nodes)
 }
 
-// pace records with which nodes this node has agreed on the slow pace.
+// pace records with which nodes this node has agreed on the slow pace. Its goroutine reviews the agreements after each change.
+//
+// A leader delays its requests only to a node that has lengthened its timeout, and a voter is never at the slow pace.
 type pace struct {
+	local   *replica
+	timing  *timing
+	links   *links
+	catchUp *catchUp
+
 	changed   chan struct{}             // signals that repace is due; capacity 1
 	followers sync.Map                  // peer.ID -> *slowFollower; empty unless this node is the leader
 	quickened sync.Map                  // peer.ID -> time.Time of the last call of quicken
@@ -89,12 +93,12 @@ func (p *pace) isQuickened(id peer.ID) bool {
 	return ok && time.Since(at.(time.Time)) < quickenFor
 }
 
-// keepPace reviews the agreements until the store closes, and then releases the delayed requests, which Raft's Shutdown waits for.
-func (s *Store) keepPace() {
-	for open := true; open; s.repace() {
+// run reviews the agreements until the store closes, and then releases the delayed requests, which Raft's Shutdown waits for.
+func (p *pace) run() {
+	for open := true; open; p.repace() {
 		select {
-		case <-s.pace.changed:
-		case <-s.life.Done():
+		case <-p.changed:
+		case <-p.local.life.ctx.Done():
 			open = false
 		}
 	}
@@ -102,32 +106,37 @@ func (s *Store) keepPace() {
 
 // repace updates this node's timeout, its flags and its slow followers. A node without a leader clears all its flags, so non-voters
 // notice at once when their leader steps down, and a leader contacts a node that has lost it.
-func (s *Store) repace() {
-	s.pace.mu.Lock()
-	defer s.pace.mu.Unlock()
-	t, leader, voters, links := s.term.now(), s.Leader(), s.voters(), s.pulse.Paces()
-	large := leader != "" && s.life.Err() == nil && Large(s.cfg.FSM.View(), len(s.servers()))
+func (p *pace) repace() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	local := p.local
+	t, leader, voters, flags := local.terms.now(), local.Leader(), local.voters(), p.links.hub.Paces()
+	large := leader != "" && local.life.ctx.Err() == nil && Large(len(local.servers()))
+
 	// Raft would notice a silent leader only after up to twice SlowTimeout, so the long timeout ends here as soon as the last contact
 	// is older than SlowTimeout.
-	patient := large && links[leader].Theirs && !slices.Contains(voters, s.cfg.Self) && !s.trans.catchUp.active.Load() &&
-		time.Since(s.raft.LastContact()) < SlowTimeout
-	if s.pace.patient.Load() != patient {
-		s.pace.switched.Store(new(time.Now()))
-		s.pace.patient.Store(patient)
-		timeout := max(s.leaderTimeout(), s.raftTimeout())
-		s.reloadRaftConfig(func(rc *raft.ReloadableConfig) { rc.HeartbeatTimeout, rc.ElectionTimeout = timeout, timeout })
-		s.timerChanged.wake()
+	mayBeSlow := large && !slices.Contains(voters, local.self) && !p.catchUp.active.Load()
+	patient := mayBeSlow && flags[leader].Theirs && time.Since(local.raft.LastContact()) < SlowTimeout
+	if p.patient.Load() != patient {
+		p.switched.Store(new(time.Now()))
+		p.patient.Store(patient)
+		local.setRaftTimeout(max(p.leaderTimeout(), p.timing.raftTimeout()))
+		p.timing.changed.wake()
 	}
+
 	agreed := map[peer.ID]bool{}
-	for id, link := range links {
-		offer := large && id != leader && !slices.Contains(voters, id) && !s.pace.isQuickened(id)
+	for id, link := range flags {
+		isNonvoter := id != leader && !slices.Contains(voters, id)
+		offer := large && isNonvoter && !p.isQuickened(id)
 		agreed[id] = t.ctx != nil && offer && link.Theirs
+
 		// Keep the slow flag set until the follower responds to fast heartbeats. If it shortened its timeout before the next
 		// heartbeat arrived, it would forget its leader.
-		tooEarly := leader == s.cfg.Self && link.Ours && !s.answersHeartbeats(raft.ServerID(id))
-		s.pulse.SetSlow(id, offer || tooEarly || patient)
+		tooEarly := leader == local.self && link.Ours && !p.links.answersHeartbeats(raft.ServerID(id))
+		p.links.hub.SetSlow(id, offer || tooEarly || patient)
 	}
-	s.pace.setFollowers(t, agreed)
+	p.setFollowers(t, agreed)
 }
 
 // setFollowers releases the followers whose agreement or term has ended, and adds those that have newly agreed.
@@ -148,20 +157,21 @@ func (p *pace) setFollowers(t term, agreed map[peer.ID]bool) {
 }
 
 // leaderTimeout returns how long this node waits for a silent leader.
-func (s *Store) leaderTimeout() time.Duration {
-	if s.pace.patient.Load() {
-		return max(SlowTimeout, s.cfg.Election)
+func (p *pace) leaderTimeout() time.Duration {
+	if p.patient.Load() {
+		return max(SlowTimeout, p.timing.election)
 	}
-	return s.electionTimeout()
+	return p.timing.electionTimeout()
 }
 
 // awaitFastPace returns once both this leader and the node are at the fast pace. If a slow node became a voter, the leader's lease
 // would depend on a delayed heartbeat, and the node would refuse to vote for SlowTimeout after the leader had failed.
-func (s *Store) awaitFastPace(ctx context.Context, id peer.ID) error {
-	ctx, cancel := context.WithTimeout(ctx, 4*s.electionTimeout())
+func (p *pace) awaitFastPace(ctx context.Context, id peer.ID) error {
+	ctx, cancel := context.WithTimeout(ctx, 4*p.timing.electionTimeout())
 	defer cancel()
-	s.pace.quicken(id)
-	for s.repace(); s.raft.State() == raft.Leader && s.pulse.Paces()[id] != (pulse.Pace{}); s.repace() {
+
+	p.quicken(id)
+	for p.repace(); p.local.isLeader() && p.links.hub.Paces()[id] != (pulse.Pace{}); p.repace() {
 		if !pause(ctx, retryFirst) {
 			return fmt.Errorf("node %s does not respond: %w", id, ctx.Err())
 		}
@@ -172,50 +182,13 @@ func (s *Store) awaitFastPace(ctx context.Context, id peer.ID) error {
 // slowInterval returns slightly less than SlowBeat. The jitter keeps hundreds of requests from delaying the voters' heartbeats.
 func slowInterval() time.Duration { return SlowBeat - rand.N(SlowBeat/10) }
 
-// awaitTurn is called before a request other than a heartbeat is sent, and delays it if it is redundant.
-func (s *Store) awaitTurn(id raft.ServerID, req *raft.AppendEntriesRequest) {
-	if f := s.pace.follower(id); f != nil {
-		f.sent.Store(req.PrevLogEntry + uint64(len(req.Entries)))
-		return
-	}
-	s.trans.repeats.await(id, req, s.untilRepeat)
-}
-
-// restAfter pauses the replication to a slow follower that has accepted req, until the next request is due. Pausing after a request
-// instead of before it lets Raft put the newest entries and commit index into the next one.
-func (s *Store) restAfter(id raft.ServerID, req *raft.AppendEntriesRequest) {
-	f, end := s.pace.follower(id), req.PrevLogEntry+uint64(len(req.Entries))
-	// A full request means that the follower is still catching up, so the next one follows without a pause.
-	if f == nil || len(req.Entries) == maxAppend {
-		return
-	}
-	repeat, gap := time.After(slowInterval()), time.After(slowEntries)
-	var moved <-chan struct{}
-	for {
-		select {
-		case <-gap:
-		case <-moved:
-		case <-repeat:
-			return
-		case <-f.hurry:
-			return
-		case <-f.ctx.Done():
-			return
-		}
-		// End the pause if there are new entries or a new commit index to send.
-		if moved = s.applied.moved.listen(); s.applied.index.Load() > min(end, req.LeaderCommitIndex) {
-			return
-		}
-	}
-}
-
 // hurry ends a slow follower's pause. It reports whether entries are now on their way, which carry the commit index.
-func (s *Store) hurry(id peer.ID) bool {
-	f := s.pace.follower(raft.ServerID(id))
+func (p *pace) hurry(id peer.ID) bool {
+	f := p.follower(raft.ServerID(id))
 	if f == nil {
 		return false
 	}
-	lacks := f.sent.Load() < s.applied.index.Load()
+	lacks := f.sent.Load() < p.local.applied.index.Load()
 	signal(f.hurry)
 	return lacks
 }

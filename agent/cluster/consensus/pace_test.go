@@ -22,7 +22,7 @@ type tenNodes struct {
 	l, last *member
 }
 
-func withTenNodes(t *testing.T, voters int, level uint32, test func(*testing.T, tenNodes)) {
+func withTenNodes(t *testing.T, voters int, test func(*testing.T, tenNodes)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -34,8 +34,8 @@ func withTenNodes(t *testing.T, voters int, level uint32, test func(*testing.T, 
 			testkit.OK(t, l.store.Demote(t.Context(), i))
 		}
 		l.store.pace.quickened.Clear()
-		c.apply(&fsm.ReportNode{ID: l.id, Boot: 1, FeatureLevel: largeLevel})
-		c.apply(&fsm.RaiseFeatureLevel{To: level})
+		c.apply(&fsm.ReportNode{ID: l.id, Boot: 1, FeatureLevel: fsm.FeatureLevel})
+		c.apply(&fsm.RaiseFeatureLevel{To: fsm.FeatureLevel})
 		time.Sleep(4 * time.Second) // the last heartbeat at the slow pace is now older than an election timeout
 		test(t, c)
 	})
@@ -89,11 +89,9 @@ func (c tenNodes) busy() {
 	}
 }
 
-func TestNonVotersGetFewerHeartbeatsOnlyFromLevel10AndTenNodes(t *testing.T) {
-	withTenNodes(t, 3, largeLevel-1, func(t *testing.T, c tenNodes) {
+func TestNonVotersGetFewerHeartbeatsOnlyFromTenNodes(t *testing.T) {
+	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		c.keepsLeader(c.last, func() {
-			c.wantSlow(c.last, false)
-			c.apply(&fsm.RaiseFeatureLevel{To: largeLevel})
 			c.wantSlow(c.last, true)
 			c.wantSlow(c.nodes[id(2)], false)
 			testkit.OK(t, c.l.store.Remove(t.Context(), id(9)))
@@ -105,7 +103,7 @@ func TestNonVotersGetFewerHeartbeatsOnlyFromLevel10AndTenNodes(t *testing.T) {
 }
 
 func TestNonVotersGetUrgentWritesAtOnceAndOthersInBatches(t *testing.T) {
-	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		// Raft replicates a command in the same way whether or not the state accepts it.
 		commit := func(cmd fsm.Command) func() {
 			return func() { testkit.OK(t, c.l.store.ProposeAll(t.Context(), []fsm.Proposal{{Command: cmd}})[0].Err) }
@@ -147,7 +145,7 @@ func TestNonVotersGetUrgentWritesAtOnceAndOthersInBatches(t *testing.T) {
 // A non-voter that gets slow heartbeats is promoted in a cluster with one voter. From then on, the leader needs its responses to stay
 // leader, so it must return to fast heartbeats first. An isolated non-voter cannot do that, and must not be promoted.
 func TestNonVoterReturnsToFastHeartbeatsBeforePromotion(t *testing.T) {
-	withTenNodes(t, 1, largeLevel, func(t *testing.T, c tenNodes) {
+	withTenNodes(t, 1, func(t *testing.T, c tenNodes) {
 		c.keepsLeader(c.last, func() {
 			testkit.OK(t, c.l.store.AddVoter(t.Context(), c.last.id))
 			if timeout := c.last.store.leaderTimeout(); timeout != DefaultElection {
@@ -169,7 +167,7 @@ func TestNewLeaderContactsNonVotersThatGetRareHeartbeats(t *testing.T) {
 		"handover": func(c tenNodes) { testkit.OK(c.t, c.l.store.Handover(c.t.Context(), id(2))) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withTenNodes(t, 3, largeLevel, func(_ *testing.T, c tenNodes) {
+			withTenNodes(t, 3, func(_ *testing.T, c tenNodes) {
 				replace(c)
 				c.l = c.leader(c.l.id)
 				c.within(100*time.Millisecond, "all non-voters follow", func() bool {
@@ -183,7 +181,7 @@ func TestNewLeaderContactsNonVotersThatGetRareHeartbeats(t *testing.T) {
 }
 
 func TestNonVoterWithRareHeartbeatsNoticesLostLeaderAndRecovers(t *testing.T) {
-	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		last, host := c.last.id, c.hosts[c.last.id]
 		for _, fault := range []struct {
 			name       string
@@ -211,7 +209,7 @@ func TestNonVoterWithRareHeartbeatsNoticesLostLeaderAndRecovers(t *testing.T) {
 }
 
 func TestNonVoterWithRareHeartbeatsIsNotReportedAsUnreachable(t *testing.T) {
-	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		for range 100 {
 			time.Sleep(110 * time.Millisecond)
 			if ids := c.l.store.Unreachable(nil); len(ids) > 0 || !c.last.store.hasLeader() {
@@ -227,7 +225,7 @@ func TestNonVoterWithRareHeartbeatsIsNotReportedAsUnreachable(t *testing.T) {
 }
 
 func TestLeadersClockReadingStaysValidBetweenRareHeartbeats(t *testing.T) {
-	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		c.net.SetDelay(100 * time.Millisecond) // the next pulse is late
 		for range 150 {
 			time.Sleep(40 * time.Millisecond)
@@ -281,7 +279,7 @@ func TestNonvotersDoNotDisturbTheLeader(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withTenNodes(t, 3, largeLevel, func(_ *testing.T, c tenNodes) {
+			withTenNodes(t, 3, func(_ *testing.T, c tenNodes) {
 				c.keepsLeader(c.l, func() {
 					event(c)
 					c.apply(put("after").Command)
@@ -295,7 +293,7 @@ func TestNonvotersDoNotDisturbTheLeader(t *testing.T) {
 }
 
 func TestHeartbeatThatTheSlowPaceHasHeldBackIsNoDelay(t *testing.T) {
-	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		c.l.store.pace.quicken(c.last.id)
 		c.within(SlowTimeout, "the fast pace returns", func() bool { return !c.last.store.pace.patient.Load() })
 		if c.last.store.leaderResumed(SlowBeat); c.last.store.ExtraTime() != 0 {

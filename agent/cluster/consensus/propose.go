@@ -26,6 +26,24 @@ const (
 	entriesInFlight = 2
 )
 
+// proposer gets commands into the leader's log. Apply, in apply.go, takes a command to the leader. There, this part's goroutine packs
+// the queued commands into entries.
+//
+// Each queued command holds one call of the gate, and is either claimed for an entry or withdrawn by its caller, never both. A command
+// that fails with a NotSentError is certainly not in the log.
+type proposer struct {
+	local   *replica
+	timing  *timing
+	gate    *entryGate
+	members *voterSet
+	clock   *clock
+	forward Forwarder
+	metrics *metrics
+
+	queue chan *pendingCommand
+	commitPusher
+}
+
 // ErrBusy means that the leader's command queue is full.
 var ErrBusy = errors.New("too many commands are waiting")
 
@@ -75,117 +93,126 @@ type commandGroup struct {
 
 // Propose proposes a command on this node and never forwards it. If this node is not the leader, it fails with ErrNotLeader wrapped
 // in a NotSentError. If ctx ends first and the command may still be applied, it fails with ErrUnknown.
-func (s *Store) Propose(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
-	o := s.ProposeAll(ctx, []fsm.Proposal{p})[0]
+func (p *proposer) Propose(ctx context.Context, cmd fsm.Proposal) (fsm.Result, error) {
+	o := p.ProposeAll(ctx, []fsm.Proposal{cmd})[0]
 	return o.Result, o.Err
 }
 
 // ProposeAll is like Propose for several commands. They are queued together but succeed or fail independently. It returns when each
 // has an outcome.
-func (s *Store) ProposeAll(ctx context.Context, ps []fsm.Proposal) []Outcome {
+func (p *proposer) ProposeAll(ctx context.Context, ps []fsm.Proposal) []Outcome {
 	if len(ps) == 0 {
 		return nil // group.done would never be closed
 	}
+
 	began := time.Now()
 	commands, group := make([]pendingCommand, len(ps)), &commandGroup{done: make(chan struct{})}
 	group.unanswered.Store(int32(len(ps)))
 	for i := range ps {
 		commands[i].group = group
-		s.enqueue(ctx, &commands[i], &ps[i])
+		p.enqueue(ctx, &commands[i], &ps[i])
 	}
+
 	select {
 	case <-group.done:
 	case <-ctx.Done():
 	}
+
 	out := make([]Outcome, len(ps))
 	for i := range commands {
-		out[i] = s.outcome(ctx, &commands[i], began)
-		s.endRemoval(commands[i].removes, out[i].Err)
+		out[i] = p.outcome(ctx, &commands[i], began)
+		p.members.endRemoval(commands[i].removes, out[i].Err)
 	}
 	return out
 }
 
 // enqueue queues a command, or sets its outcome to the reason why it cannot be queued.
-func (s *Store) enqueue(ctx context.Context, c *pendingCommand, p *fsm.Proposal) {
-	cmd, err := fsm.Encode(p.Command)
+func (p *proposer) enqueue(ctx context.Context, c *pendingCommand, in *fsm.Proposal) {
+	cmd, err := fsm.Encode(in.Command)
 	if err != nil {
 		c.answer(Outcome{Err: err})
 		return
 	}
-	if c.removes = RemovedBy(s.View(), p.Command); c.removes != "" {
-		if err := s.demoteForRemoval(ctx, c.removes); err != nil {
+
+	c.removes = RemovedBy(p.local.View(), in.Command)
+	if c.removes != "" {
+		if err := p.members.demoteForRemoval(ctx, c.removes); err != nil {
 			c.answer(Outcome{Err: &NotSentError{err}})
 			return
 		}
 	}
-	if err := s.beginEntry(ctx); err != nil {
+
+	if err := p.gate.beginEntry(ctx); err != nil {
 		c.answer(Outcome{Err: &NotSentError{err}})
 		return
 	}
-	c.urgent = isUrgent(p.Command)
-	c.item = fsm.Item{ID: p.ID, Known: p.Known, Actor: s.View().TrimActor(p.Actor), Command: cmd}
+
+	c.urgent = isUrgent(in.Command)
+	c.item = fsm.Item{ID: in.ID, Known: in.Known, Actor: p.local.View().TrimActor(in.Actor), Command: cmd}
 	select {
-	case s.queue <- c:
+	case p.queue <- c:
 	default:
-		s.raftCalls.endCall()
-		s.metrics.proposals.WithLabelValues("busy").Inc()
+		p.gate.calls.endCall()
+		p.metrics.proposals.WithLabelValues("busy").Inc()
 		c.answer(Outcome{Err: &NotSentError{ErrBusy}})
 	}
 }
 
 // outcome returns a command's outcome once the caller has stopped waiting. A command that is still queued is withdrawn.
-func (s *Store) outcome(ctx context.Context, c *pendingCommand, began time.Time) Outcome {
+func (p *proposer) outcome(ctx context.Context, c *pendingCommand, began time.Time) Outcome {
 	if c.withdraw() {
-		s.raftCalls.endCall()
+		p.gate.calls.endCall()
 		return Outcome{Err: &NotSentError{ctx.Err()}}
 	}
 	if c.state.Load() != commandAnswered {
 		return Outcome{Err: proposeError(&abandonedError{ctx.Err()})}
 	}
 	if c.out.Err == nil {
-		s.metrics.proposals.WithLabelValues("applied").Inc()
-		s.metrics.applySeconds.Observe(time.Since(began).Seconds())
+		p.metrics.proposals.WithLabelValues("applied").Inc()
+		p.metrics.applySeconds.Observe(time.Since(began).Seconds())
 	}
 	return c.out
 }
 
 // complete sets the outcome of a claimed command.
-func (s *Store) complete(c *pendingCommand, o Outcome) {
+func (p *proposer) complete(c *pendingCommand, o Outcome) {
 	if o.Err != nil {
-		s.metrics.proposals.WithLabelValues("failed").Inc()
+		p.metrics.proposals.WithLabelValues("failed").Inc()
 		o.Err = proposeError(o.Err)
 	}
 	c.answer(o)
-	s.raftCalls.endCall()
+	p.gate.calls.endCall()
 }
 
-// packEntries packs queued commands into entries until the store stops.
-func (s *Store) packEntries() {
+// run packs queued commands into entries until the store stops.
+func (p *proposer) run() {
 	slots := make(chan struct{}, entriesInFlight)
 	var next *pendingCommand // a command that did not fit into the last entry, and begins the next one
 	for {
 		first := next
 		if first == nil {
 			select {
-			case first = <-s.queue:
-			case <-s.stop:
-				s.refuseQueued(nil)
+			case first = <-p.queue:
+			case <-p.local.life.stop:
+				p.refuseQueued(nil)
 				return
 			}
 		}
+
 		select {
 		case slots <- struct{}{}:
-		case <-s.stop:
-			s.refuseQueued(first)
+		case <-p.local.life.stop:
+			p.refuseQueued(first)
 			return
 		}
+
 		var batch []*pendingCommand
-		batch, next = takeBatch(first, s.queue)
+		batch, next = takeBatch(first, p.queue)
 		if len(batch) == 0 {
 			<-slots
 			continue
 		}
-		s.sendEntry(batch, func() { <-slots })
+		p.sendEntry(batch, func() { <-slots })
 	}
 }
 
@@ -221,39 +248,43 @@ func takeBatch(first *pendingCommand, queue <-chan *pendingCommand) (batch []*pe
 
 // sendEntry submits a batch to Raft as one entry. When the entry has been applied or has failed, it calls done and sets the
 // commands' outcomes.
-func (s *Store) sendEntry(batch []*pendingCommand, done func()) {
+func (p *proposer) sendEntry(batch []*pendingCommand, done func()) {
 	items := make([]fsm.Item, len(batch))
 	for i, c := range batch {
 		items[i] = c.item
 	}
-	entry, err := fsm.EncodeEntry(fsm.Entry{Now: s.stamp(), Items: items})
+	entry, err := fsm.EncodeEntry(fsm.Entry{Now: p.clock.stamp(), Items: items})
 	if err != nil {
 		for _, c := range batch {
-			s.complete(c, Outcome{Err: err})
+			p.complete(c, Outcome{Err: err})
 		}
 		done()
 		return
 	}
-	s.metrics.entryCommands.Observe(float64(len(batch)))
-	term := s.raft.CurrentTerm()
-	s.trans.repeats.beginEntry()
-	f := s.raft.Apply(entry, applyTimeout)
+
+	p.metrics.entryCommands.Observe(float64(len(batch)))
+	term := p.local.raft.CurrentTerm()
+	p.gate.repeats.beginEntry()
+	f := p.local.raft.Apply(entry, applyTimeout)
+
 	go func() { // ends when the future resolves; Close waits for that
 		results, err := applied(f, len(batch))
-		s.trans.repeats.endEntry()
+		p.gate.repeats.endEntry()
+
 		// Record the entry's position only if the term has not changed, because only then is the entry's term known.
-		if err == nil && s.raft.CurrentTerm() == term {
-			s.committed.Store(&disk.Position{Index: f.Index(), Term: term})
+		if err == nil && p.local.raft.CurrentTerm() == term {
+			p.committed.Store(&disk.Position{Index: f.Index(), Term: term})
 			if slices.ContainsFunc(batch, func(c *pendingCommand) bool { return c.urgent }) {
-				s.pushCommitToAll()
+				p.pushCommitToAll()
 			}
 		}
+
 		done()
 		for i, c := range batch {
 			if err != nil {
-				s.complete(c, Outcome{Err: err})
+				p.complete(c, Outcome{Err: err})
 			} else {
-				s.complete(c, Outcome{Result: results[i]})
+				p.complete(c, Outcome{Result: results[i]})
 			}
 		}
 	}()
@@ -278,15 +309,27 @@ func applied(f raft.ApplyFuture, n int) ([]fsm.Result, error) {
 }
 
 // refuseQueued fails first and all queued commands with ErrClosed.
-func (s *Store) refuseQueued(first *pendingCommand) {
+func (p *proposer) refuseQueued(first *pendingCommand) {
 	for c := first; ; {
 		if c != nil && c.claim() {
-			s.complete(c, Outcome{Err: &NotSentError{ErrClosed}})
+			p.complete(c, Outcome{Err: &NotSentError{ErrClosed}})
 		}
 		select {
-		case c = <-s.queue:
+		case c = <-p.queue:
 		default:
 			return
 		}
 	}
+}
+
+// proposeError wraps the error of a failed proposal to show whether the command may have been applied.
+func proposeError(err error) error {
+	var left *abandonedError
+	switch {
+	case isNotLeader(err), errors.Is(err, raft.ErrEnqueueTimeout):
+		return &NotSentError{err}
+	case errors.As(err, &left):
+		return fmt.Errorf("propose: %w: %w", ErrUnknown, err)
+	}
+	return fmt.Errorf("propose: %w", err)
 }

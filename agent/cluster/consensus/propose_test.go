@@ -176,7 +176,7 @@ func TestCancelWithdrawsQueuedCommandButNotSentOne(t *testing.T) {
 		if v.Secret("taken") == nil {
 			t.Error("the command in flight was dropped, want it applied")
 		}
-		if n := l.store.raftCalls.count(); n != 0 {
+		if n := l.store.entryGate.calls.count(); n != 0 {
 			t.Errorf("%d calls are still counted, want 0", n)
 		}
 	})
@@ -223,15 +223,14 @@ func TestFullQueueFailsWithErrBusyAtOnce(t *testing.T) {
 		for range queueLength + 1 {
 			<-done // each proposal ends: it is acknowledged, or refused when the leader is deposed
 		}
-		if n := l.store.raftCalls.count(); n > 0 {
+		if n := l.store.entryGate.calls.count(); n > 0 {
 			t.Errorf("%d calls are still counted, want 0", n)
 		}
 	})
 }
 
 func TestQueuedCommandsFailWithErrClosedAtStop(t *testing.T) {
-	s := &Store{queue: make(chan *pendingCommand, 8)}
-	s.metrics = newMetrics(nil, s)
+	s := &proposer{queue: make(chan *pendingCommand, 8), gate: &entryGate{}, metrics: newMetrics(nil, nil)}
 	waiting := pendingCommands([]int{1, 1, -1, 1})
 	for _, w := range waiting[1:] {
 		s.queue <- w
@@ -460,7 +459,7 @@ func TestCanceledProposeAllWithdrawsQueuedCommands(t *testing.T) {
 		}
 		c.net.SetDelay(0)
 		time.Sleep(time.Second)
-		if n := l.store.raftCalls.count(); n != 0 {
+		if n := l.store.entryGate.calls.count(); n != 0 {
 			t.Errorf("%d calls are still counted, want 0", n)
 		}
 	})

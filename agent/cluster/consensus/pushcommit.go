@@ -3,10 +3,13 @@ package consensus
 import (
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -16,14 +19,21 @@ import (
 // request. That is an ordinary, valid Raft request, which a follower rejects if it lacks the entry or has a later term. For
 // commands that every node must act on, all followers are notified.
 
-// commitPushes allows only one commit notification in flight per follower. The zero value is ready to use.
-type commitPushes struct {
+// commitPusher sends those notifications, with at most one in flight per follower.
+type commitPusher struct {
+	local *replica
+	hub   *pulse.Hub
+	pace  *pace
+	trans *raft.NetworkTransport // without the delays of the transport's wrapper
+
+	committed atomic.Pointer[disk.Position] // the last command entry that this node applied as leader
+
 	mu   sync.Mutex
 	busy map[peer.ID]bool // has a key while a request is in flight; true if another must follow
 }
 
 // beginPush reports whether the caller should send. If a send is in progress, it schedules another one and returns false.
-func (p *commitPushes) beginPush(id peer.ID) bool {
+func (p *commitPusher) beginPush(id peer.ID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, sending := p.busy[id]; sending {
@@ -38,7 +48,7 @@ func (p *commitPushes) beginPush(id peer.ID) bool {
 }
 
 // pushAgain reports whether to send again, and ends the push if not.
-func (p *commitPushes) pushAgain(id peer.ID) bool {
+func (p *commitPusher) pushAgain(id peer.ID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	more := p.busy[id]
@@ -73,45 +83,48 @@ func isUrgent(cmd fsm.Command) bool {
 	return false
 }
 
-func (s *Store) pushCommitToAll() {
-	for _, id := range s.otherMembers() {
-		s.PushCommit(id)
+func (p *commitPusher) pushCommitToAll() {
+	for _, id := range p.local.otherMembers() {
+		p.PushCommit(id)
 	}
 }
 
 // PushCommit sends this leader's commit index to a follower. It does not block.
-func (s *Store) PushCommit(id peer.ID) {
-	if id == s.cfg.Self || s.hurry(id) || !s.commitPushes.beginPush(id) {
+func (p *commitPusher) PushCommit(id peer.ID) {
+	if id == p.local.self || p.pace.hurry(id) || !p.beginPush(id) {
 		return
 	}
-	sent := s.spawn(func() {
-		for more := true; more; more = s.commitPushes.pushAgain(id) {
-			for wait := pushRetryFirst; s.sendCommit(id) && wait <= pushRetryMax; wait *= 2 {
+
+	sent := p.local.life.spawn(func() {
+		for more := true; more; more = p.pushAgain(id) {
+			for wait := pushRetryFirst; p.sendCommit(id) && wait <= pushRetryMax; wait *= 2 {
 				select {
 				case <-time.After(wait):
-				case <-s.stop:
+				case <-p.local.life.stop:
 				}
 			}
 		}
 	})
 	if !sent {
-		s.commitPushes.pushAgain(id)
+		p.pushAgain(id)
 	}
 }
 
 // sendCommit sends the commit index, and reports whether the follower lacks that entry.
-func (s *Store) sendCommit(id peer.ID) (lacks bool) {
-	end := s.committed.Load()
-	if end == nil || s.raft.State() != raft.Leader || s.raft.CurrentTerm() != end.Term || !s.pulse.Alive(id) {
+func (p *commitPusher) sendCommit(id peer.ID) (lacks bool) {
+	end := p.committed.Load()
+	isOfThisTerm := end != nil && p.local.isLeader() && p.local.raft.CurrentTerm() == end.Term
+	if !isOfThisTerm || !p.hub.Alive(id) {
 		return false
 	}
+
 	var resp raft.AppendEntriesResponse
-	err := s.trans.NetworkTransport.AppendEntries(raft.ServerID(id), raft.ServerAddress(id), &raft.AppendEntriesRequest{
-		RPCHeader: rpcHeader(s.cfg.Self),
+	err := p.trans.AppendEntries(raft.ServerID(id), raft.ServerAddress(id), &raft.AppendEntriesRequest{
+		RPCHeader: rpcHeader(p.local.self),
 		Term:      end.Term, PrevLogEntry: end.Index, PrevLogTerm: end.Term, LeaderCommitIndex: end.Index,
 	}, &resp)
 	if err != nil {
-		s.log.Debug().Err(err).Msg("cannot send the commit index to a follower")
+		p.local.log.Debug().Err(err).Msg("cannot send the commit index to a follower")
 		return false
 	}
 	return !resp.Success && resp.Term <= end.Term

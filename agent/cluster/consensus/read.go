@@ -6,11 +6,143 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
+	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
+
+// reader performs linearizable reads without writing to the log. Its rounds run in short goroutines, at most one of each kind at a time.
+//
+// A read reflects every write that was acknowledged before it began, because it uses only a confirmation that began after that.
+type reader struct {
+	local  *replica
+	timing *timing
+	hub    *pulse.Hub
+
+	queries  rounds // on a follower: read index queries to the leader
+	confirms rounds // on the leader: leadership confirmations
+}
+
+// Read returns a view that contains every write that any node acknowledged before the call. It writes nothing to the log. Instead,
+// a majority of the voters confirms the leader, and concurrent reads share that confirmation.
+func (r *reader) Read(ctx context.Context) (fsm.View, error) {
+	// Fast path on the leader: a round has its own timeout, so no timer is needed here.
+	if t := r.local.terms.now(); t.ctx != nil && t.isReady() {
+		if v, err := r.ReadHere(ctx); err == nil {
+			return v, nil
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout+r.timing.ExtraTime())
+	defer cancel()
+
+	wait, leaderless := retryFirst, time.Now()
+	var last error
+	for {
+		changed := r.local.leaderChanged.listen()
+		if leader := r.local.Leader(); leader != "" {
+			leaderless = time.Now()
+			v, err := r.readFrom(ctx, leader)
+			if err == nil {
+				return v, nil
+			}
+			last = err
+		}
+
+		if time.Since(leaderless) >= leaderlessWait+r.timing.ExtraTime() || !waitFor(ctx, changed, wait) {
+			return fsm.View{}, r.local.giveUpError(ctx, false, last)
+		}
+		wait = min(2*wait, retryMax)
+	}
+}
+
+// readFrom performs one linearizable read. A follower queries the leader for its revision and waits until it has reached it.
+func (r *reader) readFrom(ctx context.Context, leader peer.ID) (fsm.View, error) {
+	if leader == r.local.self {
+		return r.ReadHere(ctx)
+	}
+
+	rev, err := r.queries.join(ctx, r.local.life.spawn, func() (uint64, error) {
+		ctx, cancel := r.local.life.whileOpen(r.timing.electionTimeout())
+		defer cancel()
+		return r.hub.ReadIndex(ctx, r.local.Leader())
+	})
+	if err != nil {
+		return fsm.View{}, fmt.Errorf("query the leader: %w", err)
+	}
+	return r.AwaitRevision(ctx, rev)
+}
+
+// ReadHere performs a linearizable read on the leader, and returns ErrNotLeader on any other node. It takes the view once:
+//
+//   - all entries of earlier terms have been applied locally;
+//   - a majority of the voters has confirmed, after the call began, that it knows of no later term;
+//   - this node is still leader in the same term; and
+//   - all entries committed before the call have been applied locally, since a faster follower may have exposed them already.
+func (r *reader) ReadHere(ctx context.Context) (fsm.View, error) {
+	if _, err := r.confirmHere(ctx); err != nil {
+		return fsm.View{}, err
+	}
+	return r.local.state.View(), nil
+}
+
+// confirmHere joins a confirmation round on the leader and returns the confirmed revision.
+func (r *reader) confirmHere(ctx context.Context) (uint64, error) {
+	t, err := r.local.leading(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	select {
+	case <-t.ready:
+	case <-t.ctx.Done():
+		return 0, ErrNotLeader
+	case <-ctx.Done():
+		return 0, fmt.Errorf("wait for the entries of earlier terms: %w", ctx.Err())
+	}
+	return r.confirms.join(ctx, r.local.life.spawn, r.confirm)
+}
+
+// confirm runs one confirmation round on the leader.
+func (r *reader) confirm() (uint64, error) {
+	t := r.local.terms.now()
+	if t.ctx == nil || !t.isReady() {
+		return 0, ErrNotLeader
+	}
+
+	ctx, cancel := r.local.life.whileOpen(r.timing.electionTimeout())
+	defer cancel()
+	committed := r.local.raft.CommitIndex()
+	if err := r.hub.ConfirmLeadership(ctx, r.local.voters(), t.number); err != nil {
+		return 0, fmt.Errorf("confirm the leadership: %w", err)
+	}
+	if err := r.local.applied.wait(ctx, committed); err != nil {
+		return 0, err
+	}
+
+	revision := r.local.state.View().Revision()
+	if now := r.local.terms.now(); now.number != t.number || !r.local.isLeader() || r.local.raft.CurrentTerm() != t.number {
+		return 0, ErrNotLeader
+	}
+	return revision, nil
+}
+
+// AwaitRevision waits until this node's state has reached a revision.
+func (r *reader) AwaitRevision(ctx context.Context, rev uint64) (fsm.View, error) {
+	for {
+		v := r.local.state.View()
+		if v.Revision() >= rev {
+			return v, nil
+		}
+		select {
+		case <-v.Newer():
+		case <-ctx.Done():
+			return fsm.View{}, fmt.Errorf("wait for revision %d: %w", rev, ctx.Err())
+		case <-r.local.life.stop:
+			return fsm.View{}, ErrClosed
+		}
+	}
+}
 
 // rounds lets concurrent reads share a leadership confirmation, running one round at a time. A read may join only a round that
 // starts after it arrived, because an earlier round says nothing about writes that were acknowledged since. The zero value is ready
@@ -39,13 +171,15 @@ func (r *rounds) join(ctx context.Context, spawn func(func()) bool, confirm func
 	}
 	mine := r.next
 	if !r.running {
-		if r.running = spawn(func() { r.run(confirm) }); !r.running {
+		r.running = spawn(func() { r.run(confirm) })
+		if !r.running {
 			r.next = nil
 			r.mu.Unlock()
 			return 0, ErrClosed
 		}
 	}
 	r.mu.Unlock()
+
 	select {
 	case <-mine.done:
 		return mine.revision, mine.err
@@ -68,119 +202,5 @@ func (r *rounds) run(confirm func() (uint64, error)) {
 		r.mu.Unlock()
 		now.revision, now.err = confirm()
 		close(now.done)
-	}
-}
-
-// Read returns a view that contains every write that any node acknowledged before the call. It writes nothing to the log. Instead,
-// a majority of the voters confirms the leader, and concurrent reads share that confirmation.
-func (s *Store) Read(ctx context.Context) (fsm.View, error) {
-	// Fast path on the leader: a round has its own timeout, so no timer is needed here.
-	if t := s.term.now(); t.ctx != nil && t.isReady() {
-		if v, err := s.ReadHere(ctx); err == nil {
-			return v, nil
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, applyTimeout+s.ExtraTime())
-	defer cancel()
-	wait, leaderless := retryFirst, time.Now()
-	var last error
-	for {
-		changed := s.leaderChanged.listen()
-		if leader := s.Leader(); leader != "" {
-			leaderless = time.Now()
-			v, err := s.readFrom(ctx, leader)
-			if err == nil {
-				return v, nil
-			}
-			last = err
-		}
-		if time.Since(leaderless) >= leaderlessWait+s.ExtraTime() || !waitFor(ctx, changed, wait) {
-			return fsm.View{}, s.giveUpError(ctx, false, last)
-		}
-		wait = min(2*wait, retryMax)
-	}
-}
-
-// readFrom performs one linearizable read. A follower queries the leader for its revision and waits until it has reached it.
-func (s *Store) readFrom(ctx context.Context, leader peer.ID) (fsm.View, error) {
-	if leader == s.cfg.Self {
-		return s.ReadHere(ctx)
-	}
-	rev, err := s.reads.join(ctx, s.spawn, func() (uint64, error) {
-		ctx, cancel := s.whileOpen(s.electionTimeout())
-		defer cancel()
-		return s.pulse.ReadIndex(ctx, s.Leader())
-	})
-	if err != nil {
-		return fsm.View{}, fmt.Errorf("query the leader: %w", err)
-	}
-	return s.AwaitRevision(ctx, rev)
-}
-
-// ReadHere performs a linearizable read on the leader, and returns ErrNotLeader on any other node. It takes the view once:
-//
-//   - all entries of earlier terms have been applied locally;
-//   - a majority of the voters has confirmed, after the call began, that it knows of no later term;
-//   - this node is still leader in the same term; and
-//   - all entries committed before the call have been applied locally, since a faster follower may have exposed them already.
-func (s *Store) ReadHere(ctx context.Context) (fsm.View, error) {
-	if _, err := s.confirmHere(ctx); err != nil {
-		return fsm.View{}, err
-	}
-	return s.cfg.FSM.View(), nil
-}
-
-// confirmHere joins a confirmation round on the leader and returns the confirmed revision.
-func (s *Store) confirmHere(ctx context.Context) (uint64, error) {
-	t, err := s.leading(ctx)
-	if err != nil {
-		return 0, err
-	}
-	select {
-	case <-t.ready:
-	case <-t.ctx.Done():
-		return 0, ErrNotLeader
-	case <-ctx.Done():
-		return 0, fmt.Errorf("wait for the entries of earlier terms: %w", ctx.Err())
-	}
-	return s.confirms.join(ctx, s.spawn, s.confirm)
-}
-
-// confirm runs one confirmation round on the leader.
-func (s *Store) confirm() (uint64, error) {
-	t := s.term.now()
-	if t.ctx == nil || !t.isReady() {
-		return 0, ErrNotLeader
-	}
-	ctx, cancel := s.whileOpen(s.electionTimeout())
-	defer cancel()
-	committed := s.raft.CommitIndex()
-	if err := s.pulse.ConfirmLeadership(ctx, s.voters(), t.number); err != nil {
-		return 0, fmt.Errorf("confirm the leadership: %w", err)
-	}
-	if err := s.applied.wait(ctx, committed); err != nil {
-		return 0, err
-	}
-	revision := s.cfg.FSM.View().Revision()
-	if now := s.term.now(); now.number != t.number || s.raft.State() != raft.Leader || s.raft.CurrentTerm() != t.number {
-		return 0, ErrNotLeader
-	}
-	return revision, nil
-}
-
-// AwaitRevision waits until this node's state has reached a revision.
-func (s *Store) AwaitRevision(ctx context.Context, rev uint64) (fsm.View, error) {
-	for {
-		v := s.cfg.FSM.View()
-		if v.Revision() >= rev {
-			return v, nil
-		}
-		select {
-		case <-v.Newer():
-		case <-ctx.Done():
-			return fsm.View{}, fmt.Errorf("wait for revision %d: %w", rev, ctx.Err())
-		case <-s.stop:
-			return fsm.View{}, ErrClosed
-		}
 	}
 }

@@ -132,11 +132,11 @@ func TestBlockedCallsReturnWhenContextEnds(t *testing.T) {
 						t.Errorf("the call returned after %v, want at most 50ms", took)
 					}
 				}
-				if l.store.raftCalls.count()+l.store.background.count() == 0 {
+				if l.store.entryGate.calls.count()+l.store.life.background.count() == 0 {
 					t.Error("no call is counted, want those that Raft is still processing")
 				}
 				time.Sleep(2 * time.Second) // by then the isolated leader has stepped down and failed the blocked calls
-				if n := l.store.raftCalls.count() + l.store.background.count(); n != 0 {
+				if n := l.store.entryGate.calls.count() + l.store.life.background.count(); n != 0 {
 					t.Errorf("%d calls are still in progress, want 0", n)
 				}
 				c.net.HealAll()

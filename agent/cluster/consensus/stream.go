@@ -4,45 +4,18 @@ import (
 	"context"
 	"io"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Raft obeys the highest term, no matter who sends it, and the cluster port checks certificates only when a connection opens. A
 // node that was removed since then, or was never added to Raft, could therefore depose the leader. To prevent this, the sender of
-// each request is checked against the current membership.
-
-// acceptsSender reports whether requests from an authenticated node may be passed to Raft.
-//
-// A removed node that is still a Raft member is accepted, because it may be a leader that is transferring leadership. An unknown
-// node may have been added and elected while this node was down, so it is accepted unless this node is the leader or follows a
-// different one.
-func (s *Store) acceptsSender(from peer.ID) bool {
-	if s.isMember(from) {
-		return true
-	}
-	if !s.View().Removed(from) && (s.Leader() == from || !s.hasLeader()) {
-		return true
-	}
-	s.log.Debug().Str(logs.Peer, string(from)).Msg("ignoring a raft request from a node that is not a member")
-	return false
-}
-
-func (s *Store) isMember(id peer.ID) bool {
-	return slices.ContainsFunc(s.servers(), func(srv raft.Server) bool { return srv.ID == raft.ServerID(id) })
-}
-
-// hasLeader reports whether this node is the leader or has had contact with one within leaderTimeout.
-func (s *Store) hasLeader() bool {
-	return s.raft.State() == raft.Leader || s.Leader() != "" && time.Since(s.raft.LastContact()) < s.leaderTimeout()
-}
+// each request is checked against the current membership; see elections.acceptsSender.
 
 // senderFilter ends a connection when data arrives from a node that is not accepted.
 type senderFilter struct {

@@ -36,7 +36,7 @@ type transport struct {
 	leaderSeen time.Time
 }
 
-// localNode is the part of the Store that the transport uses.
+// localNode is what the transport needs from the Store's parts; see transportHooks.
 type localNode interface {
 	// voteRequested is called when a candidate requests this node's vote.
 	voteRequested(*raft.RequestVoteRequest)
@@ -56,8 +56,8 @@ type localNode interface {
 	restAfter(raft.ServerID, *raft.AppendEntriesRequest)
 	// heartbeatAnswered is called when a follower has responded to a heartbeat.
 	heartbeatAnswered(raft.ServerID)
-	// diskHangs reports whether this node's disk hangs.
-	diskHangs() bool
+	// DiskHangs reports whether this node's disk hangs.
+	DiskHangs() bool
 	// yielding reports whether this node is letting the others elect a leader.
 	yielding() bool
 	// checkHistory returns an error if a leader's request contradicts an entry that this node knows to be committed.
@@ -375,7 +375,7 @@ func (t *transport) call(id raft.ServerID, send func() error) error {
 // whySilent returns an error if this node must send no requests. Raft keeps running during a hung background write, and could
 // otherwise remain leader or become leader again.
 func (t *transport) whySilent() error {
-	if t.local.diskHangs() {
+	if t.local.DiskHangs() {
 		return errDiskHangs
 	}
 	if t.local.yielding() {

@@ -124,9 +124,3 @@ func (w *writeBehind) LastIndex() (uint64, error) {
 
 // IsMonotonic implements raft.MonotonicLogStore by delegating to the underlying store.
 func (w *writeBehind) IsMonotonic() bool { return w.below.IsMonotonic() }
-
-// leadsOthers reports whether this node is the leader and needs another voter to commit.
-func (s *Store) leadsOthers() bool {
-	otherVoter := func(v raft.Server) bool { return v.Suffrage == raft.Voter && v.ID != raft.ServerID(s.cfg.Self) }
-	return s.raft.State() == raft.Leader && slices.ContainsFunc(s.raft.GetConfiguration().Configuration().Servers, otherVoter)
-}

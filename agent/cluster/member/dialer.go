@@ -234,7 +234,7 @@ func (d *Dialer) Contacts() []string {
 	}
 	for _, n := range nodes {
 		// After a minute, a node that the leader cannot reach is dialed like any other.
-		isAwaited := consensus.Awaited(v, n, len(nodes)) && d.Now().Sub(n.Joined.Time()) < time.Minute
+		isAwaited := consensus.Awaited(n, len(nodes)) && d.Now().Sub(n.Joined.Time()) < time.Minute
 		if n.ID != d.Self && n.Addr != "" && !isAwaited {
 			out = append(out, n.Addr)
 		}

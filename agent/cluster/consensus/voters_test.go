@@ -17,8 +17,8 @@ func TestDemoteAndRemoveKeepAWorkingLeader(t *testing.T) {
 	testtier.Cluster(t, "takes more than a second")
 	type way = func(*Store, peer.ID) error
 	ways := map[string]way{
-		"demote": func(s *Store, id peer.ID) error { return s.Demote(s.life, id) },
-		"remove": func(s *Store, id peer.ID) error { return s.Remove(s.life, id) },
+		"demote": func(s *Store, id peer.ID) error { return s.Demote(s.life.ctx, id) },
+		"remove": func(s *Store, id peer.ID) error { return s.Remove(s.life.ctx, id) },
 	}
 	for _, tt := range []struct {
 		name   string

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -31,55 +30,74 @@ import (
 //
 // Every demotion goes through removeVoter, and every removal through ProposeAll.
 
+// voterSet changes Raft's members. It has no goroutine, and works only on the leader.
+//
+// Votes are given and taken one at a time. A node that is being removed gets no vote, and none is taken away if the remaining voters
+// would have no quorum.
+type voterSet struct {
+	local    *replica
+	timing   *timing
+	gate     *entryGate
+	links    *links
+	pace     *pace
+	handover *handover
+
+	lock     chan struct{} // held while the set of voters is being changed; capacity 1
+	removing sync.Map      // peer.ID of a node being removed -> the term in which the removal began
+}
+
 // AddVoter makes a node a voter, unless it is being removed. It must be called on the leader.
-func (s *Store) AddVoter(ctx context.Context, id peer.ID) error {
-	release, err := s.lockVoters(ctx)
+func (v *voterSet) AddVoter(ctx context.Context, id peer.ID) error {
+	release, err := v.lockVoters(ctx)
 	if err != nil {
 		return fmt.Errorf("add voter: %w", err)
 	}
 	defer release()
-	if s.isRemoved(id) {
+
+	if v.isRemoved(id) {
 		return fmt.Errorf("add voter: node %s is leaving the cluster", id)
 	}
-	if err := s.awaitFastPace(ctx, id); err != nil {
+	if err := v.pace.awaitFastPace(ctx, id); err != nil {
 		return fmt.Errorf("add voter: %w", err)
 	}
-	return s.changeConfiguration(ctx, "add voter", func(t time.Duration) raft.IndexFuture {
-		return s.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, t)
+
+	return v.changeConfiguration(ctx, "add voter", func(t time.Duration) raft.IndexFuture {
+		return v.local.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, t)
 	})
 }
 
 // AddNonvoter adds a node to Raft as a non-voter. It must be called on the leader.
-func (s *Store) AddNonvoter(ctx context.Context, id peer.ID) error {
-	return s.changeConfiguration(ctx, "add non-voter", func(t time.Duration) raft.IndexFuture {
-		return s.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, t)
+func (v *voterSet) AddNonvoter(ctx context.Context, id peer.ID) error {
+	return v.changeConfiguration(ctx, "add non-voter", func(t time.Duration) raft.IndexFuture {
+		return v.local.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, t)
 	})
 }
 
 // Demote makes a voter a non-voter. It must be called on the leader. If id is the leader itself, it transfers leadership and fails
 // with ErrNotLeader. If the remaining voters would have no quorum, it changes nothing and fails with ErrNoMajority.
-func (s *Store) Demote(ctx context.Context, id peer.ID) error {
-	return s.removeVoter(ctx, id, "demote voter", func(t time.Duration) raft.IndexFuture {
-		return s.raft.DemoteVoter(raft.ServerID(id), 0, t)
+func (v *voterSet) Demote(ctx context.Context, id peer.ID) error {
+	return v.removeVoter(ctx, id, "demote voter", func(t time.Duration) raft.IndexFuture {
+		return v.local.raft.DemoteVoter(raft.ServerID(id), 0, t)
 	})
 }
 
 // Remove removes a node from Raft's configuration. The same rules apply as for Demote.
-func (s *Store) Remove(ctx context.Context, id peer.ID) error {
-	return s.removeVoter(ctx, id, "remove raft member", func(t time.Duration) raft.IndexFuture {
-		return s.raft.RemoveServer(raft.ServerID(id), 0, t)
+func (v *voterSet) Remove(ctx context.Context, id peer.ID) error {
+	return v.removeVoter(ctx, id, "remove raft member", func(t time.Duration) raft.IndexFuture {
+		return v.local.raft.RemoveServer(raft.ServerID(id), 0, t)
 	})
 }
 
 // changeConfiguration submits a change to Raft's configuration and waits for it.
-func (s *Store) changeConfiguration(ctx context.Context, what string, call func(timeout time.Duration) raft.IndexFuture) error {
-	switch err := s.beginEntry(ctx); { // the change is a log entry, so a leadership transfer blocks it too
+func (v *voterSet) changeConfiguration(ctx context.Context, what string, call func(timeout time.Duration) raft.IndexFuture) error {
+	switch err := v.gate.beginEntry(ctx); { // the change is a log entry, so a leadership transfer blocks it too
 	case errors.Is(err, ErrNotLeader):
 		return ErrNotLeader
 	case err != nil:
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	err := s.await(ctx, func() raft.Future { return call(untilDeadline(ctx)) })
+
+	err := v.gate.await(ctx, func() raft.Future { return call(untilDeadline(ctx)) })
 	var left *abandonedError
 	switch {
 	case err == nil:
@@ -117,25 +135,27 @@ func RemovedBy(v fsm.View, cmd fsm.Command) peer.ID {
 
 // demoteForRemoval demotes a node that is about to be removed, and prevents its promotion. If no quorum would remain, the node keeps its
 // vote and the removal proceeds: the operator has forced it, and the other voters may return.
-func (s *Store) demoteForRemoval(ctx context.Context, id peer.ID) error {
-	s.removing.Store(id, s.raft.CurrentTerm())
-	release, err := s.lockVoters(ctx)
+func (v *voterSet) demoteForRemoval(ctx context.Context, id peer.ID) error {
+	v.removing.Store(id, v.local.raft.CurrentTerm())
+	release, err := v.lockVoters(ctx)
 	if err != nil {
 		return err
 	}
-	// The lock was taken only to wait for any promotion in progress. Later promotions see the node in s.removing.
+	// The lock was taken only to wait for any promotion in progress. Later promotions see the node in v.removing.
 	release()
-	st := s.Status()
-	if !st.IsLeader || !slices.Contains(st.Voters, id) || len(st.Voters) == 1 {
+
+	voters := v.local.voters()
+	if !v.local.isLeader() || !slices.Contains(voters, id) || len(voters) == 1 {
 		// There is no vote that this node could take away. If it is not the leader, proposing the removal reports that.
 		return nil
 	}
-	err = s.Demote(ctx, id)
+
+	err = v.Demote(ctx, id)
 	switch {
-	case errors.Is(err, ErrNoMajority) && id != s.cfg.Self:
-		s.log.Warn().Str(logs.Peer, string(id)).Msg("removing a voter although the remaining voters have no quorum")
+	case errors.Is(err, ErrNoMajority) && id != v.local.self:
+		v.local.log.Warn().Str(logs.Peer, string(id)).Msg("removing a voter although the remaining voters have no quorum")
 		return nil
-		// The removal itself has not been proposed yet, so the caller must not be told that its outcome is unknown.
+	// The removal itself has not been proposed yet, so the caller must not be told that its outcome is unknown.
 	case errors.Is(err, ErrUnknown):
 		return ctx.Err()
 	}
@@ -143,101 +163,84 @@ func (s *Store) demoteForRemoval(ctx context.Context, id peer.ID) error {
 }
 
 // endRemoval lifts demoteForRemoval's ban on promoting the node, unless the command may still be applied in this term.
-func (s *Store) endRemoval(id peer.ID, outcome error) {
+func (v *voterSet) endRemoval(id peer.ID, outcome error) {
 	if id != "" && !errors.Is(outcome, ErrUnknown) {
-		s.removing.Delete(id)
+		v.removing.Delete(id)
 	}
 }
 
 // isRemoved reports whether a node was removed, or is about to be.
-func (s *Store) isRemoved(id peer.ID) bool {
-	term, ok := s.removing.Load(id)
-	return ok && term == s.raft.CurrentTerm() || s.View().Removed(id)
+func (v *voterSet) isRemoved(id peer.ID) bool {
+	term, ok := v.removing.Load(id)
+	return ok && term == v.local.raft.CurrentTerm() || v.local.View().Removed(id)
 }
 
 // removeVoter makes a configuration change that ends a node's vote, if it has one. If the remaining voters would have no quorum, it
 // changes nothing and fails with ErrNoMajority. A leader never demotes itself, because the entry might reach only its own log; the
 // longest log would then belong to a node that cannot be elected. Instead it transfers leadership and returns ErrNotLeader.
-func (s *Store) removeVoter(ctx context.Context, id peer.ID, what string, call func(timeout time.Duration) raft.IndexFuture) error {
-	if id == s.cfg.Self {
-		return fmt.Errorf("%s: %w", what, s.stepDown(ctx))
+func (v *voterSet) removeVoter(ctx context.Context, id peer.ID, what string, call func(timeout time.Duration) raft.IndexFuture) error {
+	if id == v.local.self {
+		return fmt.Errorf("%s: %w", what, v.handover.stepDown(ctx, v.isRemoved))
 	}
-	release, err := s.lockVoters(ctx)
+
+	release, err := v.lockVoters(ctx)
 	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	defer release()
+
 	for began := time.Now(); ; {
-		reached, stay := s.remainingVoters(id)
+		reached, stay := v.remainingVoters(id)
 		// Stop waiting if leadership is lost, too: changeConfiguration then returns the right error.
-		if reached > stay/2 || s.raft.State() != raft.Leader {
+		if reached > stay/2 || !v.local.isLeader() {
 			break
 		}
-		if time.Since(began) >= s.electionTimeout() || !pause(ctx, retryFirst) { // retry, because a connection may still be opening
+		// Try again for a while, because a connection may still be opening.
+		if time.Since(began) >= v.timing.electionTimeout() || !pause(ctx, retryFirst) {
 			return fmt.Errorf("%s: %w: %d of %d are reachable", what, ErrNoMajority, reached, stay)
 		}
 	}
-	return s.changeConfiguration(ctx, what, call)
+	return v.changeConfiguration(ctx, what, call)
 }
 
 // remainingVoters returns how many voters other than id are reachable from this leader, and their total number.
-func (s *Store) remainingVoters(id peer.ID) (reached, stay int) {
-	for _, v := range s.Status().Voters {
-		if v == id {
+func (v *voterSet) remainingVoters(id peer.ID) (reached, stay int) {
+	for _, other := range v.local.voters() {
+		if other == id {
 			continue
 		}
 		stay++
-		if v == s.cfg.Self || s.pulse.Alive(v) {
+		if other == v.local.self || v.links.hub.Alive(other) {
 			reached++
 		}
 	}
 	return reached, stay
 }
 
-// Answering returns how many of the given nodes respond right now; this node always counts. Gossip would notice a failure only
-// seconds later. Unresponsive nodes are retried for one election timeout, because their connections may still be opening.
-func (s *Store) Answering(ctx context.Context, ids []peer.ID) int {
-	ctx, cancel := context.WithTimeout(ctx, s.electionTimeout())
-	defer cancel()
-	var wg sync.WaitGroup
-	var answer atomic.Int64
-	for _, id := range ids {
-		wg.Go(func() {
-			for id != s.cfg.Self && !s.responds(ctx, id) {
-				if !pause(ctx, retryFirst) {
-					return
-				}
-			}
-			answer.Add(1)
-		})
-	}
-	wg.Wait()
-	return int(answer.Load())
-}
-
-func (s *Store) responds(ctx context.Context, id peer.ID) bool {
-	// A non-voter exchanges pulses only with the leader.
-	if !slices.Contains(s.pulseNeeded(), id) {
-		return s.canDial(ctx, id)
-	}
-	_, err := s.pulse.Ask(ctx, id)
-	return err == nil
-}
-
-// InEveryQuorum reports whether this node is a voter among at most two members. A third counts even without a vote, because the
-// leader could promote it without this node's knowledge.
-func (s *Store) InEveryQuorum() bool {
-	return len(s.servers()) <= 2 && slices.Contains(s.voters(), s.cfg.Self)
-}
-
 // lockVoters serializes changes to the set of voters. The lock is held until release is called.
-func (s *Store) lockVoters(ctx context.Context) (release func(), err error) {
+func (v *voterSet) lockVoters(ctx context.Context) (release func(), err error) {
 	select {
-	case s.votersLock <- struct{}{}:
-		return func() { <-s.votersLock }, nil
+	case v.lock <- struct{}{}:
+		return func() { <-v.lock }, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-s.stop:
+	case <-v.local.life.stop:
 		return nil, ErrClosed
 	}
+}
+
+// Progress queries a node for the index of its last log entry. It also returns the node to the fast pace for a while, because under
+// many writes a slow node would never seem to have caught up.
+func (v *voterSet) Progress(ctx context.Context, id peer.ID) (uint64, error) {
+	v.pace.quicken(id)
+	at, err := v.links.hub.Ask(ctx, id)
+	return at.LastIndex, err
+}
+
+// untilDeadline returns the timeout for a call to Raft. It is never zero, because Raft would then wait without a limit.
+func untilDeadline(ctx context.Context) time.Duration {
+	if d, ok := ctx.Deadline(); ok {
+		return max(time.Until(d), time.Millisecond)
+	}
+	return applyTimeout
 }

@@ -18,8 +18,8 @@ func TestOnlyRequestsThatLackCommittedEntryAreContradictions(t *testing.T) {
 	}
 	mem := raft.NewInmemStore()
 	testkit.OK(t, mem.StoreLogs([]*raft.Log{entry(2, 1, "a"), entry(3, 2, "b"), entry(4, 3, "c"), entry(5, 3, "not committed")}))
-	s := &Store{cfg: Config{Stores: disk.New(mem, mem, raft.NewInmemSnapshotStore())}}
-	s.cfg.Stores.NoteCommitted(disk.Position{Index: 4, Term: 3})
+	s := &history{local: &replica{stores: disk.New(mem, mem, raft.NewInmemSnapshotStore())}}
+	s.local.stores.NoteCommitted(disk.Position{Index: 4, Term: 3})
 	for _, tt := range []struct {
 		name    string
 		request any

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -20,28 +21,38 @@ import (
 var ErrForked = config.Permanent(errors.New(
 	"this node has committed changes that other nodes lack, because most voters were reset to older copies of their disks"))
 
+// history checks the requests of leaders against this node's committed entries. Once it has found a fork, it rejects every request.
+type history struct {
+	local *replica
+
+	forked    atomic.Bool
+	handovers handovers
+}
+
 // checkHistory stops this node if a leader's request contradicts an entry that is known to be committed.
-func (s *Store) checkHistory(request any) error {
-	if s.forked.Load() {
+func (h *history) checkHistory(request any) error {
+	if h.forked.Load() {
 		return ErrForked
 	}
 	if req, ok := request.(*raft.AppendEntriesRequest); ok {
-		s.handovers.note(req.Term, req.ID, s.cfg.Stores.Committed().Index)
+		h.handovers.note(req.Term, req.ID, h.local.stores.Committed().Index)
 	}
-	term, index := s.contradiction(request)
+
+	term, index := h.contradiction(request)
 	// A deposed leader may lack committed entries. The term is read last, so it is at least the one in which they were committed.
-	if index == 0 || term < s.raft.CurrentTerm() {
+	if index == 0 || term < h.local.raft.CurrentTerm() {
 		return nil
 	}
+
 	err := fmt.Errorf("%w: the central node's log differs at index %d", ErrForked, index)
-	s.StopForked(err)
+	h.StopForked(err)
 	return err
 }
 
 // StopForked stops this node permanently. err must wrap ErrForked.
-func (s *Store) StopForked(err error) {
-	s.forked.Store(true)
-	s.cfg.Fatal(errors.Join(err, s.cfg.Stores.SetVerdict(disk.Forked)))
+func (h *history) StopForked(err error) {
+	h.forked.Store(true)
+	h.local.fatal(errors.Join(err, h.local.stores.SetVerdict(disk.Forked)))
 }
 
 // handovers records how far this node had committed when each of its recent leaders first called. If both sides of a fork have used the
@@ -65,15 +76,15 @@ func (h *handovers) note(term uint64, leader []byte, committed uint64) {
 }
 
 // Handovers returns the indexes at which this node's log may differ from that of a leader that it has accepted.
-func (s *Store) Handovers() []uint64 {
-	s.handovers.mu.Lock()
-	defer s.handovers.mu.Unlock()
-	return slices.Clone(s.handovers.committed)
+func (h *history) Handovers() []uint64 {
+	h.handovers.mu.Lock()
+	defer h.handovers.mu.Unlock()
+	return slices.Clone(h.handovers.committed)
 }
 
 // contradiction returns the term of a request, and an index at which its sender's log contradicts our committed entries, or 0.
-func (s *Store) contradiction(request any) (term, index uint64) {
-	stores := s.cfg.Stores
+func (h *history) contradiction(request any) (term, index uint64) {
+	stores := h.local.stores
 	switch req := request.(type) {
 	case *raft.InstallSnapshotRequest:
 		if contradicts(stores, disk.Position{Index: req.LastLogIndex, Term: req.LastLogTerm}) {
@@ -115,6 +126,6 @@ func contradicts(stores *disk.Stores, theirs disk.Position) bool {
 }
 
 // CommittedEntry returns the newest entry up to index that this node knows to be committed, or zero if its log no longer has it.
-func (s *Store) CommittedEntry(index uint64) disk.Fingerprint {
-	return s.cfg.Stores.CommittedEntry(index)
+func (h *history) CommittedEntry(index uint64) disk.Fingerprint {
+	return h.local.stores.CommittedEntry(index)
 }

@@ -78,7 +78,7 @@ func TestRaftReconnectsOnlyIfPeerWasUnreachable(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		to := c.others(l)[0].id
 		conns := func() map[*streamConn]bool {
-			s := l.store.stream
+			s := l.store.conns
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			out := map[*streamConn]bool{}

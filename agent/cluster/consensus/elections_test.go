@@ -11,7 +11,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -148,12 +147,6 @@ func TestStallingLeaderGivesWayOnlyToASteadyMajority(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, l := settled(t, 3)
 			defer c.stopAll()
-			report := &fsm.ReportNode{ID: c.ids[0], Boot: 1, FeatureLevel: levelStalls}
-			for _, cmd := range []fsm.Command{report, &fsm.RaiseFeatureLevel{To: levelStalls}} {
-				if _, err := c.nodes[c.ids[0]].store.Apply(t.Context(), fsm.Proposal{Command: cmd}); err != nil {
-					t.Fatal(err)
-				}
-			}
 			stall(append([]*member{l}, c.others(l)...)[:stalling]...)
 			time.Sleep(3 * giveWayAfter)
 			if moved := c.leader("").id != l.id; moved != moves {

@@ -133,7 +133,7 @@ func (b *backend) Local() rpc.Local {
 	out.BackupDue, out.SavesNoLibraries = b.saver.Overdue(), b.saver.OpenFile == nil
 	out.Stalling = b.store.Stalling()
 	out.OwnFolders = b.files.OwnFolders()
-	out.Refuses = b.newcomers.refused()
+	out.Refuses, out.Shown = b.newcomers.refused()
 	out.Causes = b.newcomers.causes()
 	out.Outages = b.newcomers.outages()
 	out.SignIn = b.projection.LastSignIn()

@@ -33,7 +33,7 @@ type loadReporter struct {
 	engines func() []*engine.Engine
 	gossip  *membership.Membership
 	machine func() Machine
-	refused func() string // returns why the door refuses all new users, or ""
+	refused func() (why string, causes peer.Causes) // see newcomers.refused
 	view    func() fsm.View
 	isSpare func(engine string) bool
 	now     func() time.Time
@@ -86,7 +86,8 @@ func (r *loadReporter) watch(ctx context.Context, e *engine.Engine) error {
 
 // report combines the door's counters, the engines' own reports and the machine's load.
 func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
-	l := peer.Load{Refuses: r.refused(), Seq: seq, CPUPermille: m.CPUPermille, MemFreeBytes: m.MemFreeBytes, MemTotalBytes: m.MemTotalBytes}
+	l := peer.Load{Seq: seq, CPUPermille: m.CPUPermille, MemFreeBytes: m.MemFreeBytes, MemTotalBytes: m.MemTotalBytes}
+	l.Refuses, l.Causes = r.refused()
 	l.Minute = r.minute.Minute(r.now(), r.door.Answered, r.door.Users)
 	l.Engines = r.door.Loads()
 	l.Unreachable, l.CertificateEnds = r.unreachable(), r.certs.EndsSoon()

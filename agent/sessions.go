@@ -107,45 +107,68 @@ func (n newcomers) gauge() prometheus.Collector {
 		Name: "usher_agent_new_users_refused",
 		Help: "1 while this node's door refuses all new sessions for at least one application; usher status shows why.",
 	}, func() float64 {
-		if n.refused() != "" {
+		if why, _ := n.refused(); why != "" {
 			return 1
 		}
 		return 0
 	})
 }
 
-// refused returns the reason why all new users are refused, or "" if some may be admitted.
-func (n newcomers) refused() string {
-	why := n.door.Refuses()
+// refused returns the reason why all new users are refused, and the causes that it describes. It returns "" if some may be admitted.
+func (n newcomers) refused() (why string, causes peer.Causes) {
+	why, causes = n.door.Refuses()
+
 	// If the node is stopping, that reason takes precedence over an expired certificate, because the scheduler must see it.
-	if n.certs != nil && why != peer.RefusesStopping {
+	if n.certs != nil && !slices.Contains(causes, peer.CauseStopping) {
 		if ended := n.certs.Ended(); !ended.IsZero() {
-			return "the door's certificate expired at " + ended.UTC().Format("2006-01-02 15:04Z")
+			return "the door's certificate expired at " + ended.UTC().Format("2006-01-02 15:04Z"), peer.Causes{peer.CauseCertificate}
 		}
 	}
-	if why != "" {
-		return why
+
+	if why == "" {
+		why, causes = n.refusedByCluster()
 	}
-	return n.refusedByCluster()
+
+	// Only applications can exceed the limit, and each of them has a warning of its own.
+	return why, causes[:min(len(causes), peer.MaxCauses)]
 }
 
 // refusedByCluster returns why the cluster's configuration or license refuses new users, or "".
-func (n newcomers) refusedByCluster() string {
-	if why := cmp.Or(n.ports.Refusal(), grant.Refusal(n.View())); why != "" {
-		return why
+func (n newcomers) refusedByCluster() (why string, causes peer.Causes) {
+	if why := n.ports.Refusal(); why != "" {
+		return why, peer.Causes{peer.CauseHTTPS}
 	}
-	return n.View().NewcomersRefused(fsm.StampOf(n.Now()))
+	if why, causes := grant.Refusal(n.View()); why != "" {
+		return why, causes
+	}
+
+	license := n.seats()
+	return license.Reason, license.Causes
+}
+
+// seats returns why the license refuses new users, or a zero Cause.
+func (n newcomers) seats() rpc.Cause {
+	v, now := n.View(), fsm.StampOf(n.Now())
+	why := v.NewcomersRefused(now)
+	if why == "" {
+		return rpc.Cause{}
+	}
+
+	causes := peer.Causes{peer.CauseSeats}
+	if v.SeatsClosed(now) != nil {
+		causes = append(causes, peer.CauseLicense)
+	}
+	return rpc.Cause{Reason: why, Causes: causes}
 }
 
 // causes lists the reasons to refuse new users that have no critical warning of their own.
 func (n newcomers) causes() []rpc.Cause {
-	v := n.View()
 	all := []rpc.Cause{
-		{Name: "settings", Reason: n.door.SettingsFault(), IsLocal: true},
-		{Name: "sign-in", Reason: n.door.SignInFault(), IsLocal: true},
-		{Name: "https", Reason: n.ports.Refusal(), IsLocal: true},
-		{Name: "closed", Reason: grant.AllClosed(v)},
-		{Name: "seats", Reason: v.NewcomersRefused(fsm.StampOf(n.Now()))},
+		{Causes: peer.Causes{peer.CauseSettings}, Reason: n.door.SettingsFault(), IsLocal: true},
+		{Causes: peer.Causes{peer.CauseSignIn}, Reason: n.door.SignInFault(), IsLocal: true},
+		{Causes: peer.Causes{peer.CauseHTTPS}, Reason: n.ports.Refusal(), IsLocal: true},
+		{Causes: peer.Causes{peer.CauseClosed}, Reason: grant.AllClosed(n.View())},
+		n.seats(),
 	}
 	return slices.DeleteFunc(all, func(c rpc.Cause) bool { return c.Reason == "" })
 }
@@ -176,7 +199,7 @@ func (n newcomers) outages() (out []rpc.Outage) {
 	all, applications := n.door.Outages()
 	for _, o := range all {
 		out = append(out, rpc.Outage{
-			Application: cmp.Or(o.Application, fsm.DefaultApplication), Reason: o.Reason, Unreported: o.Unreported,
+			Application: cmp.Or(o.Application, fsm.DefaultApplication), Reason: o.Reason, Causes: o.Causes, Unreported: o.Unreported,
 			OnlyCause: applications == 1 && !n.refusedDespiteEngines(),
 		})
 	}
@@ -186,5 +209,6 @@ func (n newcomers) outages() (out []rpc.Outage) {
 // refusedDespiteEngines reports whether the door would refuse new users even if every application had an open engine.
 func (n newcomers) refusedDespiteEngines() bool {
 	hasExpired := n.certs != nil && !n.certs.Ended().IsZero()
-	return hasExpired || n.door.SignInFault() != "" || n.refusedByCluster() != ""
+	byCluster, _ := n.refusedByCluster()
+	return hasExpired || n.door.SignInFault() != "" || byCluster != ""
 }

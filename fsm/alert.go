@@ -1,6 +1,12 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
 
 // Alert is one episode of a warning. It is stored from its beginning until every receiver has been notified of its end.
 //
@@ -16,6 +22,18 @@ type Alert struct {
 	Witness  string   // the name of the only node that can observe the warning; empty if the leader can
 	Told     []string // receivers that were notified of the beginning while there was no quorum
 	OnlyTold bool     // if set, only the receivers in Told are notified about this alert
+
+	// From feature level 16:
+	Causes peer.Causes `json:",omitempty"` // the causes that receivers know of; empty if the warning has only one
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (a *Alert) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, a, "OnlyTold") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (a *Alert) CodecDecodeSelf(d *codec.Decoder) {
+	type plain Alert
+	d.MustDecode((*plain)(a))
 }
 
 // Limits on alerts.
@@ -35,6 +53,7 @@ func (r *Receiver) Awaits(a *Alert) bool {
 // RecordAlerts begins and ends alerts. Repeating it has no effect.
 type RecordAlerts struct {
 	// A change with Until ends the open alert with its Key. Any other begins an alert, which replaces the open one.
+	// A change that repeats the open alert only updates its Causes.
 	Changes []Alert
 }
 
@@ -52,10 +71,21 @@ func (c *RecordAlerts) apply(t *tx) *Error {
 		}
 	}
 	for i, change := range c.Changes {
+		if levelIn(t.txn) < LevelCauses {
+			change.Causes = nil
+		}
+
 		position := t.rev*MaxAlertChanges + uint64(i)
 		if old := open[change.Key]; old != nil {
 			if change.Until == 0 && change.Since == old.Since && change.Severity == old.Severity {
-				continue // The same alert is already open.
+				// The same alert is already open. It keeps its position, so receivers are not notified.
+				if !slices.Equal(change.Causes, old.Causes) {
+					updated := *old
+					updated.Causes = change.Causes
+					t.put(tableAlerts, &updated)
+					open[change.Key] = &updated
+				}
+				continue
 			}
 			ended := *old
 			ended.Ended, ended.Until = position, change.Until

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func newReceiver(v View, name string) *PutReceiver {
@@ -21,6 +23,25 @@ func (r *recorder) alerts() {
 		&RecordDelivery{Name: "r0"}, &RecordAlerts{Changes: make([]Alert, MaxAlertChanges+1)})
 	r.ok(&RecordAlerts{Changes: []Alert{{Key: "a", Since: 1}, {Key: "a", Since: 2}, {Key: "a", Until: 3}}},
 		&RecordDelivery{Name: "r0", Created: r.f.View().Receiver("r0").Created, Failure: "down"}, &RemoveReceiver{Name: "r1"})
+}
+
+// causes opens an alert, changes its causes, and silences its warning.
+func (r *recorder) causes(key string, areStored bool) {
+	first, second := peer.Causes{"a", "b"}, peer.Causes{"a"}
+	r.ok(newReceiver(r.f.View(), "causes"))
+	began := r.ok(&RecordAlerts{Changes: []Alert{{Key: key, Since: 1, Causes: first}}}).Revision * MaxAlertChanges
+	r.ok(&RecordAlerts{Changes: []Alert{{Key: key, Since: 1, Causes: second}}}, &SilenceWarning{Warning: key, Causes: second})
+
+	if !areStored {
+		second = nil
+	}
+	alerts := slices.DeleteFunc(r.f.View().Alerts(), func(a *Alert) bool { return a.Key != key })
+	if len(alerts) != 1 || alerts[0].Began != began || alerts[0].Ended != 0 || !slices.Equal(alerts[0].Causes, second) {
+		r.t.Errorf("%s: the alerts are %+v, want the first one with the causes %q", key, alerts, second)
+	}
+	if got := r.f.View().Silence(key, r.f.View().now).Causes; !slices.Equal(got, second) {
+		r.t.Errorf("%s: the silence has the causes %q, want %q", key, got, second)
+	}
 }
 
 func TestAlertsStayQueuedUntilEveryReceiverHasThem(t *testing.T) {

@@ -16,11 +16,13 @@ func TestLevel16CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.now = r.f.View().At()
 	r.laterSettings(16)
 	r.rounds("before")
+	r.causes("before", false)
 
 	r.toLevel(16)
 
 	r.retries()
 	r.rounds("after")
+	r.causes("after", true)
 	r.laterSettings(16)
 	r.snapshot("end.snapshot.gz")
 	r.keep()

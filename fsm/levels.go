@@ -81,6 +81,7 @@ const (
 	LevelRetries = 16 // tasks have a retry delay, and a call that was never sent can get further attempts
 	levelRounds  = 16 // an all-of trigger waits for the runs of its round
 	levelOrdered = 16 // a failure is ordered among runs by a revision that snapshots keep
+	LevelCauses  = 16 // alerts and silences record the causes of their warnings
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

@@ -4,6 +4,10 @@ import (
 	"slices"
 	"time"
 	"unicode/utf8"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Acknowledgement records that an operator has seen a warning.
@@ -88,9 +92,21 @@ type Silence struct {
 	Reason  string
 	By      string // the actor that wrote the row
 	At      Stamp
+
+	// From feature level 16:
+	Causes peer.Causes // what the silence covers; empty if it covers everything, because the warning did not exist when it was set
 }
 
-// Silence returns the silence that applies to a warning at the given time, or nil.
+// CodecEncodeSelf implements codec.Selfer.
+func (s *Silence) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, s, "At") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (s *Silence) CodecDecodeSelf(d *codec.Decoder) {
+	type plain Silence
+	d.MustDecode((*plain)(s))
+}
+
+// Silence returns the silence that a warning's ID has at the given time, or nil. It may not cover the warning's causes.
 func (v View) Silence(warning string, at Stamp) *Silence {
 	if s := get[*Silence](v.txn, tableSilences, warning); s != nil && !s.over(at) {
 		return s
@@ -134,6 +150,18 @@ type SilenceWarning struct {
 	Reason  string
 	End     bool // end the silence
 	If      Match
+
+	// From feature level 16:
+	Causes peer.Causes // as in Silence
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (c *SilenceWarning) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, c, "If") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (c *SilenceWarning) CodecDecodeSelf(d *codec.Decoder) {
+	type plain SilenceWarning
+	d.MustDecode((*plain)(c))
 }
 
 func (*SilenceWarning) kind() Kind { return KindSilenceWarning }
@@ -175,8 +203,12 @@ func (c *SilenceWarning) apply(t *tx) *Error {
 			return err
 		}
 	}
-	t.put(tableSilences,
-		&Silence{Meta: t.changed(m), Warning: c.Warning, Until: c.Until, Reason: c.Reason, By: t.actor.String(), At: t.now})
+
+	row := &Silence{Meta: t.changed(m), Warning: c.Warning, Until: c.Until, Reason: c.Reason, By: t.actor.String(), At: t.now}
+	if levelIn(t.txn) >= LevelCauses {
+		row.Causes = c.Causes
+	}
+	t.put(tableSilences, row)
 	return nil
 }
 

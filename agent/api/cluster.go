@@ -155,6 +155,8 @@ type NewUsers struct {
 type Refusal struct {
 	Node   Ref    `json:"node"`
 	Reason string `json:"reason"`
+	// Applications lists the applications that Reason is about. It is absent if the cause affects all of them.
+	Applications []string `json:"applications,omitempty"`
 }
 
 // ClusterRef names the cluster; both are empty on a node without state.

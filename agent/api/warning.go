@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Warning is a problem that needs an operator's attention.
@@ -23,6 +25,9 @@ type Warning struct {
 	// Acknowledged is set if an operator has acknowledged the warning since the event happened.
 	Acknowledged *Acknowledgement `json:"acknowledged,omitempty"`
 	Silenced     *Silence         `json:"silenced,omitempty"` // set while the warning is silenced
+
+	// Causes tells apart the problems that share this ID. It is empty if there is only one. Only agents use it.
+	Causes peer.Causes `json:"-"`
 }
 
 // StrandsFilesOn reports whether the warning is about files that only the node with this name has.

@@ -242,9 +242,13 @@ func TestOutageOfOneApplicationHidesNoOtherCause(t *testing.T) {
 	})
 }
 
-func TestOnlyATimedSilenceOfRefusedUsersCoversAHiddenCause(t *testing.T) {
+func TestOnlyASilenceThatWasSetInAdvanceCoversALaterCause(t *testing.T) {
 	t.Parallel()
-	for duration, want := range map[time.Duration][]string{3 * pagedWithin: nil, 0: {"began"}} {
+	for _, silence := range []struct {
+		duration time.Duration
+		isEarly  bool
+		want     []string
+	}{{4 * pagedWithin, true, nil}, {4 * pagedWithin, false, []string{"began"}}, {0, false, []string{"began"}}} {
 		synctest.Test(t, func(t *testing.T) {
 			c, wiki, _ := newTwoApplications(t)
 			client := c.Node(1).API()
@@ -252,16 +256,22 @@ func TestOnlyATimedSilenceOfRefusedUsersCoversAHiddenCause(t *testing.T) {
 			c.succeeds(client.PutApplication(t.Context(), "hr", spec))
 			c.succeeds(client.ApplyLicense(t.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;5\nSESSION_CALS;1"}))
 			p := newPager(c)
+			in := api.SilenceWarning{ID: api.WarnNewUsersRefused, For: api.Duration(silence.duration)}
+			if silence.isEarly {
+				c.succeeds(client.SilenceWarning(t.Context(), in))
+			}
 			wiki.down()
 			time.Sleep(pagedWithin)
-			c.succeeds(client.SilenceWarning(t.Context(), api.SilenceWarning{ID: api.WarnNewUsersRefused, For: api.Duration(duration)}))
+			if !silence.isEarly {
+				c.succeeds(client.SilenceWarning(t.Context(), in))
+			}
 
 			user := c.NewBrowser(c.Node(1)).OnHost("hr.example")
 			for range 2 { // A client that never returns its cookie does not keep a seat.
 				user.Get("/")
 			}
 			time.Sleep(2 * pagedWithin)
-			p.wantStates("new_users_refused/cause/seats", want...)
+			p.wantStates("new_users_refused/cause/seats", silence.want...)
 
 			time.Sleep(3 * pagedWithin) // The timed silence ends.
 			p.wantStates("new_users_refused/cause/seats", "began")
@@ -297,5 +307,105 @@ func TestFailingSignInAtOneDoorIsPagedDuringAnotherOutage(t *testing.T) {
 		ada.submitPassword(ada.passwordForm(), "ada", "ada pass")
 		time.Sleep(2 * pagedWithin)
 		p.wantStates("notice/"+door.Name+"/refused+sign-in", "began")
+	})
+}
+
+// fill limits every engine to one session, and opens one at the host.
+func (c *Cluster) fill(host string) {
+	c.succeeds(c.Node(1).API().SetSetting(c.T.Context(), "engine.max_sessions", "1"))
+	c.Settle()
+	user := c.NewBrowser(c.Node(1)).OnHost(host)
+	for range 2 { // A client that never returns its cookie does not keep a session.
+		if r := user.Get("/"); r.status != http.StatusOK {
+			c.T.Fatalf("GET: %v, want 200", r)
+		}
+	}
+}
+
+func TestFullApplicationIsPagedAgainWhenItsEnginesDie(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, wiki, _ := newTwoApplications(t)
+		p := newPager(c)
+		c.fill("wiki.example")
+		time.Sleep(pagedWithin)
+		p.wantStates("application_unavailable/wiki", "began")
+
+		wiki.down()
+		time.Sleep(pagedWithin)
+		p.wantStates("application_unavailable/wiki", "began", "began")
+
+		// The next central node knows what the receivers were told.
+		central := c.WaitCentral()
+		central.Stop()
+		central.Start()
+		time.Sleep(2 * pagedWithin)
+		p.wantStates("application_unavailable/wiki", "began", "began")
+		p.wantStates("new_users_refused", "began")
+	})
+}
+
+func TestOnlyApplicationThatIsFullIsPagedAgainWhenItsEnginesDie(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		silence func(*Cluster)
+		isEarly bool
+		want    []string
+	}{
+		"without a silence":           {silence: func(*Cluster) {}, want: []string{"began"}},
+		"silenced while it is full":   {silence: silenceRefusals, want: []string{"began"}},
+		"silenced before it was full": {silence: silenceRefusals, isEarly: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newClusterWithEngines(t, 1)
+				p := newPager(cluster.Cluster)
+				if c.isEarly {
+					c.silence(cluster.Cluster)
+				}
+				cluster.fill("apps.example")
+				time.Sleep(pagedWithin)
+				if !c.isEarly {
+					p.wantStates("new_users_refused", "began")
+					c.silence(cluster.Cluster)
+				}
+
+				cluster.engines["n1"].down()
+				time.Sleep(pagedWithin)
+				p.wantStates("application_unavailable/default", c.want...)
+				if w := warningsOf(cluster.Node(1))[api.WarnNewUsersRefused]; w.ID == "" || (w.Silenced != nil) != c.isEarly {
+					t.Errorf("the warning is %+v, want one that only an early silence covers", w)
+				}
+			})
+		})
+	}
+}
+
+func silenceRefusals(c *Cluster) {
+	c.succeeds(c.Node(1).API().SilenceWarning(c.T.Context(), api.SilenceWarning{ID: api.WarnNewUsersRefused, For: api.Duration(time.Hour)}))
+}
+
+func TestExpiredLicenseIsPagedAlthoughSeatsHadRunOut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, wiki, _ := newTwoApplications(t)
+		client := c.Node(1).API()
+		spec := api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"hr"}, Seats: true}
+		c.succeeds(client.PutApplication(t.Context(), "hr", spec))
+		until := time.Now().Add(3 * pagedWithin).UTC().Format(time.RFC3339)
+		c.succeeds(client.ApplyLicense(t.Context(), api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;5\nSESSION_CALS;1\nTIMELIMIT;VALUE;;" + until}))
+		p := newPager(c)
+		wiki.down()
+		time.Sleep(pagedWithin)
+
+		user := c.NewBrowser(c.Node(1)).OnHost("hr.example")
+		for range 2 { // A client that never returns its cookie does not keep a seat.
+			user.Get("/")
+		}
+		time.Sleep(pagedWithin)
+		p.wantStates("new_users_refused/cause/seats", "began")
+
+		time.Sleep(2 * pagedWithin)
+		p.wantStates("new_users_refused/cause/seats", "began", "began")
 	})
 }

@@ -454,7 +454,7 @@ func TestStatusNamesTheApplicationThatIsFull(t *testing.T) {
 			})
 			s.report()
 			page, status := s.nodes[0].door.readStatus(false)
-			if got := s.nodes[0].door.Refuses(); got != c.want || page.Note != c.want || status != http.StatusOK {
+			if got, _ := s.nodes[0].door.Refuses(); got != c.want || page.Note != c.want || status != http.StatusOK {
 				t.Errorf("%s: Refuses() = %q, status %d %+v; want 200 and the note %q", c.name, got, status, page, c.want)
 			}
 		})

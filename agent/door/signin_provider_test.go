@@ -58,7 +58,7 @@ func TestErrorPageSaysWhatIsWrongWithProvider(t *testing.T) {
 				}
 			}
 			// A userinfo error may affect only one user.
-			if why := s.nodes[0].door.Refuses(); strings.Contains(why, want) != (want != "userinfo") {
+			if why, _ := s.nodes[0].door.Refuses(); strings.Contains(why, want) != (want != "userinfo") {
 				t.Errorf("%s: the status says %q, want the fault named unless it concerns only one user", want, why)
 			}
 			if _, status := s.nodes[0].door.readStatus(false); status != http.StatusOK {
@@ -228,9 +228,10 @@ func TestStatusFailsForBadSettingsButNotMissingProvider(t *testing.T) {
 		check := func(want string, wantStatus int) {
 			t.Helper()
 			d := s.nodes[0].door
-			if a := s.browser().get(s.nodes[0], "/usher/status", "Connection", "close"); !strings.Contains(d.Refuses(), want) ||
+			why, _ := d.Refuses()
+			if a := s.browser().get(s.nodes[0], "/usher/status", "Connection", "close"); !strings.Contains(why, want) ||
 				a.status != wantStatus {
-				t.Errorf("got %q and %d, want %q and %d", d.Refuses(), a.status, want, wantStatus)
+				t.Errorf("got %q and %d, want %q and %d", why, a.status, want, wantStatus)
 			}
 		}
 		s.change(func(c *Settings) { in := *c.SignIn; in.Provider = nil; c.SignIn = &in })

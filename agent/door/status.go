@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -56,7 +57,8 @@ func (d *Door) readStatus(doorOnly bool) (statusPage, int) {
 				p.Busy++
 			}
 		}
-		p.Engines, p.Open, p.Note = len(all), balancer.CountOpen(all), set.availability(all, true)
+		p.Engines, p.Open = len(all), balancer.CountOpen(all)
+		p.Note, _ = set.availability(all, true)
 		needsEngine = !set.allInMaintenance(all) && (!doorOnly || d.isCutOff(dir))
 	}
 	switch {
@@ -196,19 +198,26 @@ func (d *Door) status(p *reply) {
 
 // Refuses explains to operators why this door would refuse all new users, or all new users of one application. It returns "" if the
 // door accepts them. It uses only local knowledge and does not consider licenses.
-func (d *Door) Refuses() string {
+func (d *Door) Refuses() (why string, causes peer.Causes) {
 	dir, set := d.cfg.Directory(), d.settings()
 	switch {
 	case !d.life.serving.Load():
-		return peer.RefusesStopping
+		return peer.RefusesStopping, peer.Causes{peer.CauseStopping}
 	case dir == nil:
-		return "the door does not know the cluster's engines yet"
+		return "the door does not know the cluster's engines yet", peer.Causes{peer.CauseStarting}
 	case set.areUnusable():
-		return d.SettingsFault()
+		return d.SettingsFault(), peer.Causes{peer.CauseSettings}
 	case len(dir.Engines) == 0:
-		return placement.NoEngine
+		return placement.NoEngine, peer.Causes{peer.CauseNoEngine}
 	}
-	return cmp.Or(set.availability(d.balancer.Engines(dir, set.forBalancer(), ""), false), set.providerFault())
+
+	if why, causes := set.availability(d.balancer.Engines(dir, set.forBalancer(), ""), false); why != "" {
+		return why, causes
+	}
+	if why := set.providerFault(); why != "" {
+		return why, peer.Causes{peer.CauseSignIn}
+	}
+	return "", nil
 }
 
 // SettingsFault returns what Refuses says if the door has no usable settings, and otherwise "".
@@ -226,7 +235,8 @@ func (d *Door) SignInFault() string { return d.settings().providerFault() }
 type Outage struct {
 	Application string // "" is the default one
 	Reason      string // as in Refuses
-	Unreported  bool   // none of the engines' nodes has reported to this agent, so Refuses does not mention the application
+	Causes      peer.Causes
+	Unreported  bool // none of the engines' nodes has reported to this agent, so Refuses does not mention the application
 }
 
 // Outages lists the applications that have lost their last open engine, by name, and counts those that have engines. It skips
@@ -253,12 +263,27 @@ func (d *Door) Outages() (outages []Outage, applications int) {
 		isStarting := isUnreported && slices.ContainsFunc(engines, func(c placement.Candidate) bool { return c.Status == peer.StatusAlive })
 		why := balancer.DescribeClosed(a.ofApplication(), engines, false)
 		if why != "" && !isStarting && a.Application.closed == nil {
-			outages = append(outages, Outage{Application: a.Application.Name, Reason: why, Unreported: isUnreported})
+			outages = append(outages, Outage{Application: a.Application.Name, Reason: why, Causes: a.outageCauses(engines), Unreported: isUnreported})
 		}
 	}
 
 	slices.SortFunc(outages, func(a, b Outage) int { return cmp.Compare(a.Application, b.Application) })
 	return outages, applications
+}
+
+// outageCauses returns the causes of an outage of the application, given its engines.
+func (s *Settings) outageCauses(engines []placement.Candidate) peer.Causes {
+	name := cmp.Or(s.Application.Name, fsm.DefaultApplication)
+	isFull := slices.ContainsFunc(engines, func(c placement.Candidate) bool {
+		_, why := placement.Eligible(c, placement.Request{})
+		return why == placement.Full
+	})
+
+	// A full engine still serves the users who have sessions.
+	if isFull {
+		return peer.Causes{peer.CauseOutage + name}
+	}
+	return peer.Causes{peer.CauseOutage + name, peer.CauseDown + name}
 }
 
 // ofApplication names the application for balancer.DescribeClosed.
@@ -274,18 +299,28 @@ func (s *Settings) ofApplication() string {
 
 // availability explains which applications have no engine that accepts new sessions, or returns "". If waits is true, it also
 // mentions those whose new users must wait for a busy engine. It skips applications that have no engines or are in maintenance.
-func (s *Settings) availability(all []placement.Candidate, waits bool) string {
-	if s.applications == nil {
-		return balancer.DescribeClosed("", all, waits)
-	}
-	fallback := s.applications.fallback
-	notes := []string{balancer.DescribeClosed(fallback.ofApplication(), fallback.own(slices.Clone(all)), waits)}
-	for _, name := range slices.Sorted(maps.Keys(s.applications.named)) {
-		if a := s.applications.named[name]; a.Application.closed == nil {
-			notes = append(notes, balancer.DescribeClosed(a.ofApplication(), a.own(slices.Clone(all)), waits))
+func (s *Settings) availability(all []placement.Candidate, waits bool) (why string, causes peer.Causes) {
+	var notes []string
+	describe := func(a *Settings, engines []placement.Candidate) {
+		if note := balancer.DescribeClosed(a.ofApplication(), engines, waits); note != "" {
+			notes = append(notes, note)
+			causes = append(causes, a.outageCauses(engines)...)
 		}
 	}
-	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
+
+	if s.applications == nil {
+		describe(s, all)
+		return strings.Join(notes, "; "), causes
+	}
+
+	fallback := s.applications.fallback
+	describe(fallback, fallback.own(slices.Clone(all)))
+	for _, name := range slices.Sorted(maps.Keys(s.applications.named)) {
+		if a := s.applications.named[name]; a.Application.closed == nil {
+			describe(a, a.own(slices.Clone(all)))
+		}
+	}
+	return strings.Join(notes, "; "), causes
 }
 
 // providerFault returns why a required sign-in fails at this door, or "" if no fault is known.

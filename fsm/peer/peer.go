@@ -189,6 +189,7 @@ type Load struct {
 	MemTotalBytes uint64
 	Engines       []EngineLoad // sorted by Name
 	Refuses       string       // why the node's door rejects new users; empty if it accepts them
+	Causes        Causes       // the causes that Refuses describes
 	Minute        Minute       // zero if there was no activity or the node runs an older version
 
 	// CertificateEnds is the expiry of a door certificate that expires soon or has expired. Otherwise it is zero.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // The steps have one character for every ten seconds: w is a warning, c a critical one, m a muted one, e a new event, h a
@@ -58,30 +59,49 @@ func TestAlertsBeginAndEndOnlyForLastingChangesOfAWarning(t *testing.T) {
 	}
 }
 
-func TestNoticeFromAnOlderAgentKeepsItsAlertKeyWhenItsNumbersChange(t *testing.T) {
-	key := func(id, node, text string) string {
-		return keyOf(api.Warning{ID: id, Code: api.WarnNotice, Object: api.WarningObject{Name: node}, Text: text}, 11, nil)
-	}
-	if key("notice/n1", "n1", "3 of 4 failed: x") != key("notice/n1/2", "n1", "2 of 5 failed: y") ||
-		key("", "n1", "the clock of n3 is 5s behind") != key("", "n2", "the clock of n3 is 1m6s behind") {
-		t.Error("keyOf gives one problem two keys when its numbers change, want one key")
-	}
-	if key("", "n1", "engine e1 failed") == key("", "n1", "engine e2 failed") || key("", "n1", "x") == key("", "n2", "x") {
-		t.Error("keyOf gives two different problems one key, want two")
+// The steps have one character for every ten seconds: f is a full application, d one that is down, and m the same while it is muted.
+// F and D are those below feature level 16, and L is a new leader. The result lists the steps at which receivers are notified.
+func TestOnlyALastingNewCauseRepeatsAnAlert(t *testing.T) {
+	full, down := peer.Causes{"outage/a"}, peer.Causes{"outage/a", "down/a"}
+	causes := map[rune]peer.Causes{'f': full, 'd': down, 'm': down}
+	for name, c := range map[string]struct{ steps, want string }{
+		"worse":                   {"fffddd", "+1+4"},
+		"a quick restart":         {"fffdfff", "+1"},
+		"better":                  {"dddfff", "+1"},
+		"repeated crashes":        {strings.Repeat("ffffffdddddd", 50), "+1+7"},
+		"worse after a long time": {"dd" + strings.Repeat("f", 90) + "dd", "+1+93"},
+		"silenced":                {"ffmmmmdd", "+1+6"},
+		"failover":                {"ffddLdddd", "+1+3"},
+		"upgrade":                 {"DDLDDddddd", "+1"},
+		"worse after an upgrade":  {"FFLFFffdd", "+1+8"},
+	} {
+		tr, open, got := tracker{}, map[string]*fsm.Alert{}, ""
+		for i, step := range c.steps {
+			if step == 'L' {
+				tr = tracker{}
+				continue
+			}
+
+			now := fsm.Stamp(1).Add(time.Duration(i) * 10 * time.Second)
+			seen := map[string]sighting{"k": {Alert: fsm.Alert{Key: "k", Causes: causes[step]}, muted: step == 'm'}}
+			for _, a := range tr.step(now, 10*time.Second, seen, open, nil) {
+				if old := open["k"]; old == nil || old.Since != a.Since || a.Until != 0 {
+					got += "+" + strconv.Itoa(i)
+				}
+				open["k"] = &a
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s: the tracker reports %s, want %s", name, got, c.want)
+		}
 	}
 }
 
-func TestOpenAlertKeepsItsKeyAcrossAnUpgrade(t *testing.T) {
-	const id, released = "notice/n1/snapshots", "notice/this node cannot save snapshots to /b/n1"
-	w := api.Warning{
-		ID: id, Code: api.WarnNotice, Object: api.WarningObject{Name: "n1"}, Text: "this node cannot save snapshots to /b: full",
-	}
-	for _, c := range []struct {
-		level      uint32
-		open, want string
-	}{{10, "", released}, {11, released, released}, {11, "", id}, {11, id, id}} {
-		if got := keyOf(w, c.level, map[string]*fsm.Alert{c.open: {}}); got != c.want {
-			t.Errorf("at level %d with the open alert %q, the key is %q, want %q", c.level, c.open, got, c.want)
+func TestAlertFromBeforeAnUpgradeGetsOnlyTheCauseThatItNamed(t *testing.T) {
+	s := sighting{Alert: fsm.Alert{Text: "no seats", Causes: peer.Causes{peer.CauseSeats}}, namesOneCause: true}
+	for told, want := range map[string]bool{"no seats": true, "no engine": false} {
+		if got := s.correctsCauses(&fsm.Alert{Text: told}, time.Hour); got != want {
+			t.Errorf("an alert that said %q gets the cause seats: %t, want %t", told, got, want)
 		}
 	}
 }
@@ -185,7 +205,6 @@ func TestBacklogMessageShowsEachAlertsLatestState(t *testing.T) {
 		"a relapse":            {over + ",began warning a 2", "WARNING a"},
 		"escalated, then over": {"began warning a 0," + over, "ENDED a"},
 		"after a flood":        {strings.Repeat(over+",", 30) + "began warning b 2", "WARNING b"},
-		"another notice ends":  {"began warning notice 2,ended warning notice 1", "WARNING notice"},
 	} {
 		var n api.Notification
 		for text := range strings.SplitSeq(c.alerts, ",") {

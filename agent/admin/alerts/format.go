@@ -41,12 +41,7 @@ func byUrgency(alerts []api.Alert) []int {
 	groups := map[string][]int{}
 	for i, a := range alerts {
 		group := label(a)
-		if slices.ContainsFunc(alerts[i+1:], func(b api.Alert) bool {
-			// Another notice may have taken over a positional ID (see overview.HasPositionalID). For such an ID, only the episode
-			// shows that the end belongs to this alert.
-			return b.State == api.AlertEnded && b.Warning.ID == a.Warning.ID &&
-				(b.Episode == a.Episode || !overview.HasPositionalID(a.Warning))
-		}) {
+		if slices.ContainsFunc(alerts[i+1:], func(b api.Alert) bool { return b.State == api.AlertEnded && b.Warning.ID == a.Warning.ID }) {
 			group = "outdated"
 		}
 		groups[group] = append(groups[group], i)

@@ -2,7 +2,6 @@ package alerts
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -87,7 +86,7 @@ func openAlerts(v fsm.View) map[string]*fsm.Alert {
 func sightings(s overview.State, reports map[string]report, open map[string]*fsm.Alert) map[string]sighting {
 	out := map[string]sighting{}
 	add := func(w api.Warning, witness string) {
-		seen := sightingOf(s, w, open)
+		seen := sightingOf(s, w)
 		seen.Witness = witness
 		out[seen.Key] = seen
 	}
@@ -105,7 +104,7 @@ func sightings(s overview.State, reports map[string]report, open map[string]*fsm
 
 	// An alert stays open for at least endAfter, so a failure that is visible for no longer is reported once, even by two leaders.
 	for _, w := range tasks.PassedFailures(s, endAfter) {
-		passed := sightingOf(s, w, open)
+		passed := sightingOf(s, w)
 		passed.over = true
 		passed.newWork = s.View.Failures(w.Object.Name).Last.First
 
@@ -128,14 +127,17 @@ func sightings(s overview.State, reports map[string]report, open map[string]*fsm
 	return out
 }
 
-func sightingOf(s overview.State, w api.Warning, open map[string]*fsm.Alert) sighting {
-	out := sighting{Alert: alertOf(w)}
-	out.Key = keyOf(w, s.View.FeatureLevel(), open)
+func sightingOf(s overview.State, w api.Warning) sighting {
+	out := sighting{Alert: alertOf(w), namesOneCause: overview.HasOwnWarningsForCauses(w)}
 	out.event = (w.Event || w.Code == api.WarnTest) && out.Since != 0
-	out.muted = w.Acknowledged != nil || s.View.Silence(w.ID, s.Now) != nil
+	out.muted = w.Acknowledged != nil || s.Silence(w) != nil
 
-	// Below this level, the record knows only the last run, so every failure would look new.
-	if w.Code != api.WarnTaskFailed || s.View.FeatureLevel() < fsm.LevelFailures {
+	// An agent of 0.10.0 could not apply a command with causes.
+	if s.View.FeatureLevel() >= fsm.LevelCauses {
+		out.Causes = w.Causes
+	}
+
+	if w.Code != api.WarnTaskFailed {
 		return out
 	}
 	if f := s.View.Failures(w.Object.Name); f != nil {
@@ -168,29 +170,6 @@ func alertOf(w api.Warning) fsm.Alert {
 		Kind: w.Object.Kind, Object: w.Object.Name,
 		Text: excerpt.Of(w.Text, maxText), Next: excerpt.Of(w.Next, maxText),
 	}
-}
-
-// stableIDsLevel is the feature level from which every possible leader identifies notices and license warnings by their IDs.
-const stableIDsLevel = 11
-
-var quantities = regexp.MustCompile(`(^| )\d\S*`)
-
-// keyOf returns the key of a warning's alert, which is normally the warning's ID. Older agents derive the key of a notice or license
-// warning from the start of its text, without times and counts. keyOf uses that older key while such an agent may become the leader,
-// and while an alert with that key is open. Otherwise an upgrade would report the end of a problem that remains.
-func keyOf(w api.Warning, level uint32, open map[string]*fsm.Alert) string {
-	if w.Code != api.WarnNotice && w.Code != api.WarnLicense {
-		return w.ID
-	}
-	subject, _, _ := strings.Cut(excerpt.Of(w.Text, maxText), ": ")
-	key := w.Code + "/" + quantities.ReplaceAllString(subject, "")
-	if !strings.HasPrefix(subject, "the clock of ") { // Several nodes report the same wrong clock, so its key omits the reporting node.
-		key += "/" + w.Object.Name
-	}
-	if level < stableIDsLevel || open[key] != nil || overview.HasPositionalID(w) {
-		return key
-	}
-	return w.ID
 }
 
 func union(a, b []string) []string {

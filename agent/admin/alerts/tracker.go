@@ -7,6 +7,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 const (
@@ -19,6 +20,9 @@ const (
 	repeatAfter = 4 * time.Hour // minimum time between alerts about an event that keeps happening
 	// otherWorkAfter replaces repeatAfter if a task fails with values that no alert has covered yet.
 	otherWorkAfter = 15 * time.Minute
+	// causeEndAfter is how long a worse cause must be absent before its return is reported again. An engine that keeps crashing under
+	// its load therefore pages once.
+	causeEndAfter = 15 * time.Minute
 )
 
 // sighting is a warning that is currently being observed.
@@ -27,6 +31,8 @@ type sighting struct {
 	event bool // the warning reports an event that happened at Since, so beginAfter does not apply
 	muted bool // it is silenced or acknowledged
 	over  bool // the event was resolved so soon that the leader may never have seen its warning
+
+	namesOneCause bool // see overview.HasOwnWarningsForCauses
 
 	newWork fsm.Stamp // for a failed task, the latest time at which another set of values began to fail
 }
@@ -42,6 +48,9 @@ type history struct {
 	seen, absent time.Duration
 	ends         int
 	open         bool
+
+	causes peer.Causes   // as last seen
+	steady time.Duration // how long they have been the same
 }
 
 // step updates how long each warning has been present or absent, given the time elapsed since the previous step. It returns the
@@ -72,11 +81,24 @@ func (t tracker) step(
 				h.until = now
 			}
 
+			if !slices.Equal(s.Causes, h.causes) {
+				h.causes, h.steady = s.Causes, 0
+			}
+			h.steady += elapsed
+
 			if !s.event {
 				s.Since = h.since
 			}
-			if !s.muted && (s.event || h.seen >= beginAfter) && s.isNews(old, now) {
+			switch {
+			case !s.muted && (s.event || h.seen >= beginAfter) && s.isNews(old, now):
 				changes = append(changes, s.replacing(old))
+			case !s.muted && h.steady >= beginAfter && s.hasNewCause(old):
+				s.Since = max(now.Add(-h.steady), old.Since+1) // A new date makes it a new episode.
+				changes = append(changes, s.Alert)
+			case s.correctsCauses(old, h.steady):
+				corrected := *old
+				corrected.Causes = s.Causes
+				changes = append(changes, corrected)
 			}
 		case h.open && hidden(old):
 			h.absent, h.until = 0, now
@@ -106,6 +128,27 @@ func (s sighting) isNews(old *fsm.Alert, now fsm.Stamp) bool {
 		return true
 	}
 	return s.event && s.Since >= old.Since.Add(repeatAfter)
+}
+
+// hasNewCause reports whether the open alert, if any, must be repeated for a cause that it does not have.
+func (s sighting) hasNewCause(old *fsm.Alert) bool {
+	return old != nil && len(old.Causes) > 0 && !s.namesOneCause && !old.Causes.Covers(s.Causes)
+}
+
+// correctsCauses reports whether the open alert, if any, should get the sighting's causes without a notification. They have been the
+// same for steady.
+func (s sighting) correctsCauses(old *fsm.Alert, steady time.Duration) bool {
+	if old == nil || len(s.Causes) == 0 {
+		return false
+	}
+
+	// The alert began below feature level 16. If it names one cause of several, that may not be the present one.
+	if len(old.Causes) == 0 {
+		return !s.namesOneCause || s.Text == old.Text
+	}
+
+	hasImproved := len(s.Causes) < len(old.Causes) && old.Causes.Covers(s.Causes)
+	return hasImproved && steady >= causeEndAfter
 }
 
 // replacing returns the alert that follows old, which may be nil.

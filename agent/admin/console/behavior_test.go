@@ -42,17 +42,16 @@ func submit(t *testing.T, f fakeAPI, address string, edits url.Values) *httptest
 
 func TestHeadlineNamesTheApplicationThatRefusesUsers(t *testing.T) {
 	const all = "New sessions are being refused"
-	for reason, want := range map[string]string{
-		"application wiki has no engine: wiki matches none":                 "The application wiki is refusing",
-		"no user can access application wiki: it has no grant":              "The application wiki is refusing",
-		"no engine of the default application accepts new sessions: 1 dead": "The application default is refusing",
-		"application wiki has no engine; application wiki2 has no engine":   "These applications are refusing new sessions: wiki",
-		"the door's certificate expired":                                    all,
-		"application wiki x; application wiki2 x; the default application":  all,
+	for names, want := range map[string]string{
+		"wiki":               "The application wiki is refusing",
+		"default":            "The application default is refusing",
+		"wiki wiki2":         "These applications are refusing new sessions: wiki",
+		"":                   all,
+		"wiki wiki2 default": all,
 	} {
 		f := testCluster()
 		s := f["GET /v1/status"].(api.Status)
-		s.NewUsers = &api.NewUsers{Refused: []api.Refusal{{Reason: reason}}}
+		s.NewUsers = &api.NewUsers{Refused: []api.Refusal{{Reason: "application wiki2 is only mentioned", Applications: strings.Fields(names)}}}
 		expect(t, f.with(fakeAPI{"GET /v1/status": s, "GET /v1/application-status": api.List[api.ApplicationStatus]{
 			Items: []api.ApplicationStatus{{Name: "wiki"}, {Name: "wiki2", Healthy: 1}, {Name: "default", Healthy: 1}},
 		}}), "", "<h1>"+want)

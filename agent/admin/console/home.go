@@ -88,11 +88,7 @@ func (v *request) refusingApplications() string {
 	var refusing []string
 	others := false
 	for _, a := range all.Items {
-		// A door gossips only a text. It names each application that is affected, or none if the cause affects them all.
-		named := slices.ContainsFunc(v.Cluster.NewUsers.Refused, func(r api.Refusal) bool {
-			return strings.Contains(strings.ReplaceAll(r.Reason, ":", " "), "application "+a.Name+" ") ||
-				a.Name == fsm.DefaultApplication && strings.Contains(r.Reason, "the default application")
-		})
+		named := slices.ContainsFunc(v.Cluster.NewUsers.Refused, func(r api.Refusal) bool { return slices.Contains(r.Applications, a.Name) })
 		if named {
 			refusing = append(refusing, a.Name)
 		}

@@ -38,7 +38,7 @@ func (s State) series(all []api.Warning) map[[3]string]float64 {
 			labels[2] = "(more)"
 		}
 		value := out[labels]
-		if w.Acknowledged == nil && s.View.Silence(w.ID, s.Now) == nil {
+		if w.Acknowledged == nil && s.Silence(w) == nil {
 			value = 1
 		}
 		out[labels] = value

@@ -8,6 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // outageWarnings returns a warning for each application that has lost its last open engine. new_users_refused mentions them too, but
@@ -22,6 +23,7 @@ func (s State) outageWarnings() (out []api.Warning) {
 	for _, o := range s.Local.Outages {
 		object := api.WarningObject{Kind: "application", Name: o.Application}
 		w := NewWarning(api.WarnApplicationUnavailable, object, o.Reason, newUsersAdvice)
+		w.Causes = o.Causes
 
 		// Once receivers have the warning, it must not end before the outage does.
 		isSent := slices.ContainsFunc(open, func(a *fsm.Alert) bool { return a.Warning == w.ID })
@@ -42,12 +44,17 @@ func (s State) needsOwnWarning(o rpc.Outage, open []*fsm.Alert) bool {
 		return true
 	}
 
-	// new_users_refused notifies the receivers of this outage, unless its alert is still open for an earlier cause.
+	// new_users_refused notifies the receivers of this outage, unless its alert is still open for an earlier or milder cause.
+	// If it is silenced, the outage may get worse without a message.
+	causes := o.Causes
+	if s.silences(api.WarnNewUsersRefused, causes) {
+		causes = causes[:1]
+	}
+	subject, _, _ := strings.Cut(o.Reason, ": ") // omits the counts of engines
+
 	// The lack of any engine is no other cause: the first application has then never served.
-	// An alert stores no cause, and adding one needs a feature level. If the wording changes, receivers only get a second message.
-	subject, _, _ := strings.Cut(o.Reason, ": ")
 	return slices.ContainsFunc(open, func(a *fsm.Alert) bool {
-		isSameCause := strings.Contains(a.Text, subject) || strings.Contains(a.Text, placement.NoEngine)
+		isSameCause := tells(a, causes, subject) || tells(a, peer.Causes{peer.CauseNoEngine}, placement.NoEngine)
 		return a.Warning == api.WarnNewUsersRefused && !isSameCause
 	})
 }

@@ -38,7 +38,7 @@ func warnings(c *rest.Call, s State) []api.Warning {
 		}
 	}
 	for i := range all {
-		all[i].Silenced = silenceOf(s.View.Silence(all[i].ID, s.Now))
+		all[i].Silenced = silenceOf(s.Silence(all[i]))
 	}
 	return all
 }
@@ -193,13 +193,6 @@ func warningOf(code string, object api.WarningObject, n node.Notice) api.Warning
 	return w
 }
 
-// HasPositionalID reports whether a warning is a notice from an agent before feature level 11. Its ID is its position in a list,
-// such as notice/n1 or notice/n1/2, which another notice may take over.
-func HasPositionalID(w api.Warning) bool {
-	_, about, _ := strings.Cut(strings.TrimPrefix(w.ID, api.WarnNotice+"/"), "/")
-	return w.Code == api.WarnNotice && strings.Trim(about, "0123456789") == ""
-}
-
 func nodeObject(name string) api.WarningObject { return api.WarningObject{Kind: "node", Name: name} }
 
 // ClusterWarning returns a list with one warning about the whole cluster. next is the advice, and may be empty.
@@ -212,20 +205,26 @@ func newUsersOf(s State) api.NewUsers {
 	out := api.NewUsers{Refused: []api.Refusal{}}
 	doors := 0
 	for _, n := range s.members() {
-		p := s.Peers.Of(n.ID)
-		why := p.Load.Refuses
-		if n.ID == s.Self {
-			why = s.Local.Refuses
-		} else if p.Status != peer.StatusAlive {
+		if n.ID != s.Self && s.Peers.Of(n.ID).Status != peer.StatusAlive {
 			continue
 		}
+
 		doors++
-		if why != "" {
-			out.Refused = append(out.Refused, api.Refusal{Node: rest.RefOf(s.View, n.ID), Reason: why})
+		if why, causes := s.refusalAt(n.ID); why != "" {
+			out.Refused = append(out.Refused, api.Refusal{Node: rest.RefOf(s.View, n.ID), Reason: why, Applications: causes.Applications()})
 		}
 	}
 	out.Admitted = doors > len(out.Refused)
 	return out
+}
+
+// refusalAt returns why a node's door refuses new users, or "". An agent of 0.10.0 reports no causes.
+func (s State) refusalAt(id peer.ID) (why string, causes peer.Causes) {
+	if id == s.Self {
+		return s.Local.Refuses, s.Local.Shown
+	}
+	load := s.Peers.Of(id).Load
+	return load.Refuses, load.Causes
 }
 
 const newUsersAdvice = "see docs/operate/runbook.md#new-users-are-refused"
@@ -239,12 +238,16 @@ func (s State) newUserWarnings() []api.Warning {
 	}
 	first := all.Refused[0].Reason
 	if !all.Admitted && !slices.ContainsFunc(all.Refused, func(r api.Refusal) bool { return r.Reason != first }) {
-		return ClusterWarning(api.WarnNewUsersRefused, newUsersAdvice, "new users are refused: %s", first)
+		out := ClusterWarning(api.WarnNewUsersRefused, newUsersAdvice, "new users are refused: %s", first)
+		out[0].Causes = s.Local.Shown
+		return out
 	}
 	var out []api.Warning
 	for _, r := range all.Refused {
-		out = append(out, NewWarning(api.WarnNewUsersRefused, nodeObject(r.Node.Name),
-			fmt.Sprintf("new users are refused at the door of %s: %s", r.Node.Name, r.Reason), newUsersAdvice))
+		w := NewWarning(api.WarnNewUsersRefused, nodeObject(r.Node.Name),
+			fmt.Sprintf("new users are refused at the door of %s: %s", r.Node.Name, r.Reason), newUsersAdvice)
+		_, w.Causes = s.refusalAt(r.Node.ID)
+		out = append(out, w)
 	}
 	return out
 }
@@ -536,6 +539,11 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 		return api.Warning{}, rest.Invalid("only one node sees this warning, so the cluster cannot tell when it is resolved: "+w.Text,
 			"specify how long to silence it, such as 24h")
 	}
+
+	// An agent of 0.10.0 could not apply a command with causes.
+	if ok && !in.End && v.FeatureLevel() >= fsm.LevelCauses {
+		cmd.Causes = silencedCauses(w)
+	}
 	if _, err := c.Propose(cmd); err != nil {
 		return api.Warning{}, err
 	}
@@ -551,7 +559,7 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 // operator silences a warning that does not exist yet.
 func whyImpossible(v fsm.View, id string) string {
 	code, object, _ := strings.Cut(id, "/")
-	name, _, _ := strings.Cut(object, "/")
+	name, problem, _ := strings.Cut(object, "/")
 	aboutNode := []string{api.WarnNodeFailed, api.WarnNodeSilent, api.WarnEngineUnhealthy, api.WarnEngineSaturated, api.WarnBackupOverdue,
 		api.WarnCAWaits, api.WarnNotice, api.WarnEngineFailing, api.WarnNodeSlow}
 	switch {
@@ -559,7 +567,7 @@ func whyImpossible(v fsm.View, id string) string {
 		return "its code is unknown"
 	case slices.Contains(aboutNode, code) && !slices.ContainsFunc(v.Nodes(), func(n *fsm.Node) bool { return n.Name == name }):
 		return "it names no node of the cluster"
-	case HasPositionalID(api.Warning{ID: id, Code: code}):
+	case code == api.WarnNotice && strings.Trim(problem, "0123456789") == "":
 		return "the ID of a notice also names the problem, as in notice/" + name + "/snapshots"
 	}
 	return ""

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Engines returns the sorted, distinct names of the engines on all nodes.
@@ -111,16 +112,17 @@ func Lockouts(v fsm.View) []Lockout {
 }
 
 // Refusal explains why the configuration refuses every user of some application. It returns "" if it does not.
-func Refusal(v fsm.View) string {
+func Refusal(v fsm.View) (why string, causes peer.Causes) {
 	if why := AllClosed(v); why != "" {
-		return why
+		return why, peer.Causes{peer.CauseClosed}
 	}
 
 	var texts []string
 	for _, l := range Lockouts(v) {
 		texts = append(texts, l.Text)
+		causes = append(causes, peer.CauseLockout+fsm.ApplicationName(l.Application))
 	}
-	return strings.Join(texts, "; ")
+	return strings.Join(texts, "; "), causes
 }
 
 // AllClosed returns what Refusal says if all engines are closed, and otherwise "".

@@ -22,6 +22,7 @@ const (
 	maxEngineName   = 63
 	maxDocumentName = 128
 	maxRefusal      = 256
+	maxCause        = 80
 	maxResponseTime = 1 << 20 // in units of minuteUnit
 	maxUnixTime     = 1 << 38 // later than the year 9999, the maximum in X.509
 )
@@ -98,10 +99,14 @@ func optionalParts(l peer.Load) [][]byte {
 	for _, id := range l.Edges {
 		edges = binary.AppendUvarint(edges, uint64(id))
 	}
+	causes := uvarints(uint64(len(l.Causes)))
+	for _, name := range l.Causes {
+		causes = appendString(causes, name)
+	}
 	return [][]byte{
 		appendString(nil, l.Refuses), minute, alarms, usages, lists, edges,
 		uvarints(noReload), uvarints(bit(l.DoorDown)), uvarints(failures), uvarints(fromCluster), uvarints(builtin), traced,
-		uvarints(bit(l.DiskHangs)), certificates,
+		uvarints(bit(l.DiskHangs)), certificates, causes,
 	}
 }
 
@@ -217,6 +222,11 @@ func decodeReport(b []byte) (report, error) {
 			r.Load.Engines[i].CertificateEnds = int64(d.uint("engine's certificate expiry", maxUnixTime))
 		}
 	}
+	if d.err == nil && len(d.b) > 0 {
+		for range d.uint("cause count", peer.MaxCauses) {
+			r.Load.Causes = append(r.Load.Causes, d.string("cause", maxCause))
+		}
+	}
 	if d.err != nil {
 		return report{}, d.err
 	}
@@ -265,6 +275,7 @@ func fit(r report) report {
 	l := &r.Load
 	l.CPUPermille = clamp(l.CPUPermille, 0, 1000)
 	l.Refuses = strings.ToValidUTF8(l.Refuses[:min(len(l.Refuses), maxRefusal)], "")
+	l.Causes = truncate(l.Causes, peer.MaxCauses)
 	l.Minute = fitMinute(l.Minute)
 	l.Unreachable = truncate(l.Unreachable, peer.MaxUnreachable)
 	l.Edges = truncate(l.Edges, peer.MaxEdges)

@@ -210,6 +210,7 @@ func TestRefusalReasonExtendsReportCompatibly(t *testing.T) {
 	r := sample()
 	before := encodeReport(r)
 	r.Load.Refuses = "no engine takes new sessions: 3 draining"
+	r.Load.Causes = peer.Causes{peer.CauseOutage + "wiki", peer.CauseDown + strings.Repeat("x", 63)}
 	b := encodeReport(r)
 	if got, err := decodeReport(b); err != nil || !cmp.Equal(got, r) {
 		t.Errorf("decodeReport = %+v, %v, want %+v", got, err, r)
@@ -351,6 +352,7 @@ func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	refusing.Load.Engines[0].Traced = 7
 	refusing.Load.Engines[0].CertificateEnds = 1 << 31
 	refusing.Load.DiskHangs = true
+	refusing.Load.Causes = peer.Causes{peer.CauseSeats}
 	later := append(append([]byte{200}, encodeReport(refusing)[1:]...), "what version 200 says more"...)
 	if got, err := decodeReport(later); err != nil || !cmp.Equal(got, refusing) {
 		t.Errorf("decodeReport of a later version = %+v, %v, want its known fields", got, err)

@@ -76,13 +76,14 @@ type Local struct {
 	Warnings []string      `json:"warnings"` // the texts of Notices
 	Notices  []node.Notice `json:"-"`
 
-	Refuses   string     `json:"refuses,omitempty"` // why the door refuses all new users
-	Outages   []Outage   `json:"-"`
-	Causes    []Cause    `json:"-"`
-	Differing []peer.ID  `json:"differing,omitempty"` // nodes whose replicated state differs from this node's
-	Stalling  []peer.ID  `json:"-"`                   // see consensus.Store.Stalling
-	Count     *api.Count `json:"count,omitempty"`
-	BackupDue time.Time  `json:"backup_due,omitzero"` // set if the scheduled backup is overdue
+	Refuses   string      `json:"refuses,omitempty"` // why the door refuses all new users
+	Shown     peer.Causes `json:"-"`                 // the causes that Refuses describes
+	Outages   []Outage    `json:"-"`
+	Causes    []Cause     `json:"-"`
+	Differing []peer.ID   `json:"differing,omitempty"` // nodes whose replicated state differs from this node's
+	Stalling  []peer.ID   `json:"-"`                   // see consensus.Store.Stalling
+	Count     *api.Count  `json:"count,omitempty"`
+	BackupDue time.Time   `json:"backup_due,omitzero"` // set if the scheduled backup is overdue
 	// SavesNoLibraries means that the node has no snapshot_dir. Older agents omit this field, and are assumed to have a snapshot_dir.
 	SavesNoLibraries bool `json:"saves_no_libraries,omitempty"`
 	// OwnFolders names the libraries for which the node's configuration has a folder. Older agents omit this field.
@@ -96,6 +97,7 @@ type Local struct {
 type Outage struct {
 	Application string
 	Reason      string
+	Causes      peer.Causes
 	Unreported  bool // none of the engines' nodes has reported since this agent started
 	// OnlyCause means that no other application has engines, and that the door has no other reason to refuse new users.
 	OnlyCause bool
@@ -103,9 +105,9 @@ type Outage struct {
 
 // Cause is a reason for which a door refuses new users, whether or not it is the one in Local.Refuses.
 type Cause struct {
-	Name    string // part of a warning's ID, so it never changes
 	Reason  string
-	IsLocal bool // other doors may not have it
+	Causes  peer.Causes // the first is part of a warning's ID, and any others make it worse
+	IsLocal bool        // other doors may not have it
 }
 
 // Ports is the result of a node's latest attempt to open the ports for the applications with door.https.

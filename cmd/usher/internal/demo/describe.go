@@ -10,6 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -168,7 +169,8 @@ func hasSeat(ctx context.Context, c *api.Client, node peer.ID, prefix string) bo
 
 // readElection returns the election of the central node, or nothing if its log no longer has it. Only the log records the time.
 func readElection(ctx context.Context, c *api.Client, central api.Node) []builtin.DemoEvent {
-	log, err := c.NodeLog(ctx, string(central.ID), api.LogFilter{Search: "scheduler scheduling begins", Lines: 1}, api.Stale())
+	filter := api.LogFilter{Search: "scheduler " + scheduler.BeginsMessage, Lines: 1}
+	log, err := c.NodeLog(ctx, string(central.ID), filter, api.Stale())
 	if err != nil || len(log.Lines) == 0 {
 		return nil
 	}

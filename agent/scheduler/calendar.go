@@ -162,6 +162,8 @@ type Repeat struct {
 	Task string    `json:"task"`
 	Due  time.Time `json:"due,omitzero"`   // the first due time that is recent enough to be caught up; zero for none
 	Open []string  `json:"open,omitempty"` // IDs of the runs that were waiting or in progress
+
+	Round bool `json:"round,omitempty"` // an all-of trigger had all of its successes, and was about to start a run
 }
 
 // Repeats returns the tasks that a cluster would run again if it continued now from the state v, sorted by name.
@@ -172,7 +174,8 @@ func Repeats(v fsm.View, now time.Time) []Repeat {
 		if t.Paused {
 			continue
 		}
-		r := Repeat{Task: t.Name}
+
+		r := Repeat{Task: t.Name, Round: hasRound(t)}
 		since := t.Cursor
 		// Ignore due times older than the catch-up time, unless the task has blackout windows, which extend that time.
 		if len(t.NotWhile) == 0 {
@@ -186,7 +189,7 @@ func Repeats(v fsm.View, now time.Time) []Repeat {
 				r.Open = append(r.Open, o.ID().String())
 			}
 		}
-		if !r.Due.IsZero() || len(r.Open) > 0 {
+		if !r.Due.IsZero() || len(r.Open) > 0 || r.Round {
 			out = append(out, r)
 		}
 	}

@@ -9,6 +9,11 @@ import (
 // This file decides when an all-of trigger has waited long enough; see fsm.Round. The state cannot, because a run that waits for a
 // node has no row yet, and only the scheduler can compute due times.
 
+// hasRound reports whether an all-of trigger of the task has all of its successes.
+func hasRound(t *fsm.Task) bool {
+	return slices.ContainsFunc(t.Triggers, func(g fsm.Trigger) bool { return g.Round.Waits() })
+}
+
 // endRound ends the first round of the task's all-of triggers that awaits nothing more, and reports whether there was one.
 func (r *taskRound) endRound() bool {
 	for i := range r.task.Triggers {
@@ -45,7 +50,7 @@ func (p *planner) awaitedBy(g *fsm.Trigger) *fsm.Task {
 		}
 		seen[t.Name] = true
 
-		if p.hasWorkOf(&g.Round, t) {
+		if p.hasWorkOf(g, t) {
 			return t
 		}
 		for i := range t.Triggers {
@@ -57,14 +62,17 @@ func (p *planner) awaitedBy(g *fsm.Trigger) *fsm.Task {
 	return nil
 }
 
-// hasWorkOf reports whether a task has unfinished work that belongs to a round.
+// hasWorkOf reports whether a task has unfinished work that belongs to a trigger's round.
 //
 // Work that the task's own pause holds back is ignored, because it may never run. A pause of all tasks is different: the dependent task
 // could not run either, so ending its round would only skip it.
-func (p *planner) hasWorkOf(round *fsm.Round, t *fsm.Task) bool {
+func (p *planner) hasWorkOf(g *fsm.Trigger, t *fsm.Task) bool {
+	round := &g.Round
 	for _, o := range p.open[t.Name] {
 		isPaused := o.State == fsm.OccurrencePending && pauseHolds(t, o, false, 0)
-		if round.Awaits(o.ChainDue()) && !isPaused {
+		// After a failed attempt, the input may be incomplete. The trigger would not fire after a failed run either.
+		hasSpoiledInput := o.Started != 0 && slices.Contains(g.Tasks, t.Name)
+		if round.Awaits(o.ChainDue()) && (!isPaused || hasSpoiledInput) {
 			return true
 		}
 	}

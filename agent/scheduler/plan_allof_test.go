@@ -27,6 +27,10 @@ func (m *model) play(step string) {
 		m.must(&fsm.PauseTask{Name: name, Paused: verb == "pause"})
 	case "edit":
 		m.put(*m.truth.View().Task(name))
+	case "retry":
+		task := *m.truth.View().Task(name)
+		task.Attempts = 2
+		m.put(task)
 	case "set":
 		key, value, _ := strings.Cut(name, "=")
 		m.must(&fsm.SetSetting{Key: key, Value: value})
@@ -82,6 +86,9 @@ func TestAllOfWaitsForItsRoundAndNothingElse(t *testing.T) {
 		"a pause of all tasks":                queued + "set scheduler.pause=x, succeed other, =, set scheduler.pause=, succeed slow, =started",
 		"a later run that takes over an awaited one": leftOver + "run quick, run extract, succeed quick, run slow, run fix, succeed fix, " +
 			"succeed extract, succeed quick, succeed slow, =, ?slow, succeed slow, =started",
+		"a pause between two attempts": waiting + "retry slow, fail slow, pause slow, =, ?slow, cancel slow, =, ?",
+		"a pause between an ancestor's attempts": leftOver + "retry extract, run quick, run extract, succeed quick, fail extract, =, " +
+			"pause extract, =started",
 		"a trigger that expires meanwhile":   "wait 47h59m, " + waiting + "wait 5m, succeed slow, =started",
 		"a failure after the trigger's end":  "wait 47h59m, " + waiting + "wait 5m, fail slow, =, ?",
 		"a round after the trigger's expiry": "wait 48h, " + round + "succeed quick, succeed slow, =",
@@ -161,6 +168,21 @@ func TestRoundEndsAfterTheClockIsSetBack(t *testing.T) {
 		}
 		if !slices.Equal(m.states("report"), []fsm.OccurrenceState{fsm.OccurrenceStarted}) {
 			m.fail("the runs of the report are %v, want one that has started", m.states("report"))
+		}
+	})
+}
+
+// The old cluster has probably ended the round after the snapshot was taken.
+func TestRestoreHoldsATaskWhoseRoundWasWaiting(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := newDiamond(t)
+		for step := range strings.SplitSeq("run slow, succeed slow, run quick, run slow, succeed quick", ", ") {
+			m.play(step)
+		}
+
+		got := Repeats(m.truth.View(), time.Now())
+		if len(got) != 2 || got[0].Task != "report" || !got[0].Round || got[1].Task != "slow" {
+			t.Errorf("Repeats = %+v, want the report's round and the run of task slow", got)
 		}
 	})
 }

@@ -314,7 +314,11 @@ func printHeldTasks(o *output.Printer, all []scheduler.Repeat) {
 		if !r.Due.IsZero() {
 			due = r.Due.Format(time.RFC3339)
 		}
-		rows = append(rows, []string{r.Task, due, strings.Join(r.Open, ", ")})
+		open := strings.Join(r.Open, ", ")
+		if r.Round {
+			open = strings.TrimSpace(open + " (the run of an all-of trigger, which is skipped)")
+		}
+		rows = append(rows, []string{r.Task, due, open})
 	}
 	o.Line("\nThese tasks are paused, because the old cluster may have run them after the snapshot was taken:\n")
 	o.Table([]string{"TASK", "DUE SINCE", "UNFINISHED RUNS"}, rows)

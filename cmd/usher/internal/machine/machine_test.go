@@ -365,10 +365,10 @@ func TestPurgeLeavesOtherFiles(t *testing.T) {
 func TestRestoreListsTheTasksThatItPaused(t *testing.T) {
 	var o output.Printer
 	printHeldTasks(&o, []scheduler.Repeat{
-		{Task: "bill", Due: commandtest.Now()}, {Task: "mail", Open: []string{"mail@2030-01-02T02:30:00Z"}},
+		{Task: "bill", Due: commandtest.Now()}, {Task: "mail", Open: []string{"mail@2030-01-02T02:30:00Z"}}, {Task: "sum", Round: true},
 	})
 	for _, want := range []string{
-		"bill  " + commandtest.Now().Format("2006-01-02T15:04"), "mail@2030-01-02T02:30:00Z", "usher task resume --all",
+		"bill  " + commandtest.Now().Format("2006-01-02T15:04"), "mail@2030-01-02T02:30:00Z", "all-of", "usher task resume --all",
 	} {
 		if !strings.Contains(o.String(), want) {
 			t.Errorf("printHeldTasks lacks %q:\n%s", want, o.String())

@@ -257,8 +257,8 @@ func (a *Agent) buildAdmin(r *running) {
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
 		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,
 		TryEngines: a.tryEngines, Inventory: r.inventory, Engines: a.engines.All, TLSPort: r.ports.TLSPort(), Homes: r.homes,
-		DemoEngine: a.opts.DemoEngine,
-		Pauses:     r.homes, AppData: a.appDataLibrary,
+		DemoEngine: a.opts.DemoEngine, Notices: n.Notices,
+		Pauses: r.homes, AppData: a.appDataLibrary,
 		Console: func(api http.Handler) http.Handler {
 			return console.New(console.Config{API: api, Now: n.Now, ValidateTask: run.Validate})
 		},

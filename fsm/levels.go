@@ -8,6 +8,10 @@ package fsm
 // Otherwise old and new nodes diverge during a rolling upgrade.
 const FeatureLevel = 16
 
+// StartLevel is the lowest feature level at which an agent serves. Below it, an agent only raises the level, so no code outside this
+// package needs to know what the older levels lacked.
+const StartLevel = 15
+
 // Each constant is the first feature level that has a feature. laterSpecs lists the levels of settings. A change that only affects
 // what agents send to each other has its constant beside that protocol.
 const (

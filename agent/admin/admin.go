@@ -112,6 +112,8 @@ type Config struct {
 	TLSPort   int // the port of this node's door if it has TLS of its own, and otherwise 0
 	// DemoEngine may be nil; see agent.Options.
 	DemoEngine func() string
+	// Notices receives the warning about an engine for apps that is too old.
+	Notices *node.Notices
 	// Accesses searches this node's access log, which records sign-ins, opened documents and denied requests.
 	Accesses func(record.Query) (record.Found, error)
 	// SavedSnapshots lists the snapshots that this node has saved automatically.
@@ -281,7 +283,10 @@ func New(cfg Config) *Server {
 		Console: cfg.Console, Endings: sessionDeps.Endings, Removal: removals.Check, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
 		Opened: cfg.Opened,
 	}, routes)
-	courier := sessions.Courier{Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Log: cfg.Log, DemoEngine: cfg.DemoEngine}
+	courier := sessions.Courier{
+		Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Notices: cfg.Notices, Now: cfg.Now, Log: cfg.Log,
+		DemoEngine: cfg.DemoEngine,
+	}
 	return &Server{server, summary, notifier, courier}
 }
 

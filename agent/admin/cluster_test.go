@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"net/http"
@@ -394,75 +393,6 @@ func TestSettingsResetRemovesSecurityLimitsOnlyWithConsent(t *testing.T) {
 			t.Errorf("ImportSettings(Reset) with consent = %+v, %v; want no settings left", out, err)
 		}
 	})
-}
-
-// olderNode makes beta respond like the first release, which does not search, sort or count, and lacks the newer routes.
-func (r *testCluster) olderNode(sessions ...api.Session) {
-	r.t.Helper()
-	host := r.net.Host("older", "10.0.0.9")
-	ln, err := host.Listen(r.t.Context(), "tcp", ":14747")
-	testkit.OK(r.t, err)
-	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		if q.URL.Path == "/v1/internal/sessions" {
-			w.Header().Set("Content-Type", "application/json")
-			_ = json.NewEncoder(w).Encode(api.List[api.Session]{Items: sessions})
-			return
-		}
-		w.Header().Set("Content-Type", api.ProblemType)
-		w.WriteHeader(http.StatusNotFound)
-		problem := api.Problem{Status: http.StatusNotFound, Code: api.CodeNotFound, Detail: "there is nothing at " + q.URL.Path}
-		_ = json.NewEncoder(w).Encode(problem)
-	})}
-	r.t.Cleanup(func() { _ = srv.Close() })
-	go func() { _ = srv.Serve(ln) }()
-	r.node[n2].host = host
-}
-
-func TestSessionsOnANodeOfAnOlderReleaseAreListedButNotSearched(t *testing.T) {
-	synctest.Test(t, testSessionsOnANodeOfAnOlderReleaseAreListedButNotSearched)
-}
-
-func testSessionsOnANodeOfAnOlderReleaseAreListedButNotSearched(t *testing.T) {
-	r := newTestCluster(t)
-	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales")}
-	r.olderNode(testSession("s2", n2, "sales"))
-	c := r.client(n1, r.tok.Operator)
-	for _, tt := range []struct {
-		opts          []api.Option
-		want, missing string
-	}{
-		{nil, "s1 s2", ""},
-		{[]api.Option{api.InState("alpha")}, "s1", ""},
-		{[]api.Option{api.InState("beta")}, "s2", ""},
-		{[]api.Option{api.Search("sales")}, "s1", "beta"},
-	} {
-		l, err := c.Sessions(t.Context(), api.SessionFilter{}, tt.opts...)
-		if err != nil {
-			t.Errorf("Sessions = %v, want %s", err, tt.want)
-			continue
-		}
-		var got, missing []string
-		for _, s := range l.Items {
-			got = append(got, s.ID)
-		}
-		for _, n := range l.Missing {
-			missing = append(missing, n.Name)
-		}
-		if strings.Join(got, " ") != tt.want || strings.Join(missing, " ") != tt.missing {
-			t.Errorf("Sessions = %v with the missing nodes %v, want %s and %q", got, missing, tt.want, tt.missing)
-		}
-		if l.Totals != nil && tt.missing == "" {
-			t.Errorf("Sessions for %s has the totals %+v, want none, because beta cannot count", tt.want, l.Totals)
-		}
-	}
-	_, err1 := c.NodeLog(t.Context(), "beta", api.LogFilter{})
-	_, err2 := c.DoctorOf(t.Context(), "beta")
-	_, err3 := c.Figures(t.Context(), api.FiguresFilter{Node: "beta"})
-	for _, err := range []error{err1, err2, err3} {
-		if err == nil || !strings.Contains(err.Error(), "runs an older usher") {
-			t.Errorf("a new route on the older node fails with %v, want \"runs an older usher\"", err)
-		}
-	}
 }
 
 // TestScopeLimitsTaskPreviewAndEngineDocuments checks that a scoped token can preview only tasks that it may create, and sees only

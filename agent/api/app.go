@@ -68,8 +68,8 @@ type AppsEngine struct {
 	Rules     []string `json:"rules"`     // the isolation rules that apply
 
 	StandardKinds bool `json:"standard_kinds,omitempty"` // it is known to recognize no other apps than those of the built-in kinds
-	OwnHosts      bool `json:"own_hosts,omitempty"`      // it can serve an app at a host of its own, which earlier releases cannot
-	Refreshes     bool `json:"refreshes,omitempty"`      // it can run the scripts of apps, which earlier releases cannot
+	OwnHosts      bool `json:"own_hosts,omitempty"`      // it can serve an app at a host of its own
+	Refreshes     bool `json:"refreshes,omitempty"`      // it can run the scripts of apps
 
 	// Unclaimed names some of the apps in the engine's folder, as text, while the engine is closed and no app has been deployed.
 	Unclaimed string `json:"unclaimed,omitempty"`

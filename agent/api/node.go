@@ -64,8 +64,7 @@ type Count struct {
 	// Revision is the revision of the state that the node's door is using. If the node was drained at or before this revision, it
 	// opens sessions only for users who return while the drain still waits.
 	Revision uint64 `json:"revision"`
-	// Door describes the users who are connected through the node's door. It is nil if that node, or the responding one, runs a
-	// version below feature level 11.
+	// Door describes the users who are connected through the node's door.
 	Door *DoorCount `json:"door,omitempty"`
 	// Expired is the number of expired sessions whose users would still return to this node. It is set only if Sessions is 0.
 	Expired int `json:"expired,omitempty"`

@@ -266,20 +266,12 @@ func (c *Client) RunTask(ctx context.Context, name string, opts ...Option) (Occu
 
 // RunTaskWith is like RunTask, but passes parameters to the run.
 func (c *Client) RunTaskWith(ctx context.Context, name string, values map[string]string, opts ...Option) (Occurrence, error) {
-	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", runOf(values), opts)
+	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", Run{Values: values}, opts)
 }
 
 // RunTaskOn is like RunTaskWith, but runs the task on the node with the given name or ID.
 func (c *Client) RunTaskOn(ctx context.Context, name, node string, values map[string]string, opts ...Option) (Occurrence, error) {
 	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", Run{Values: values, Node: node}, opts)
-}
-
-// runOf returns the request body for a run. It returns nil if there are no values, because older agents accept no body.
-func runOf(values map[string]string) any {
-	if len(values) == 0 {
-		return nil
-	}
-	return Run{Values: values}
 }
 
 // TriggerTask starts a task by its external trigger, which must be enabled, and returns the new occurrence.

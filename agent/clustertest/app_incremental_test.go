@@ -157,20 +157,19 @@ func TestRunInProgressUndoesNeitherAFreshStartNorARestore(t *testing.T) {
 	})
 }
 
-func TestNewerKeysOfRefreshAreRefusedBesideAnOlderEngine(t *testing.T) {
+func TestEngineThatDoesNotConfineSecretsRunsNoScript(t *testing.T) {
 	withRefreshCluster(t, func(t *testing.T, s *refreshCluster) {
-		s.hosts[s.Node(3)].lacksOptions.Store(true)
+		s.deploy(s.sales, "sales", filesOf("one", "24h"))
+		before := s.allServe("one")
+		for _, h := range s.hosts {
+			h.isOld.Store(true)
+		}
 		time.Sleep(10 * time.Second)
 
-		for _, s.options = range []string{incremental, live} {
-			_, err := s.sales.DeployApp(t.Context(), "sales", s.upload(s.sales, s.filesOf("one", "24h")), nil)
-			if err == nil || !strings.Contains(err.Error(), "the engine for apps on n3 is too old for refresh.") {
-				t.Errorf("deploying with %s: %v, want an error that names n3 and the key", s.options, err)
-			}
+		s.succeeds(s.sales.RunTask(t.Context(), salesTask))
+		s.equal("the data after the run", s.allServe("one"), before)
+		if last := s.app().Refresh.Last; !strings.Contains(last.Error, "too old to run scripts") {
+			t.Errorf("the last run is %+v, want it to ask for a restart of the engine", last)
 		}
-		s.equal("the folder", s.folder("sales"), "")
-
-		s.deploy(s.sales, "sales", filesOf("one", "24h"))
-		s.allServe("one")
 	})
 }

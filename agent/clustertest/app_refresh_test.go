@@ -51,13 +51,11 @@ type refreshCluster struct {
 	options string // further keys of refresh; set before the first deployment
 }
 
-// appsHost is one node's engine, which may be down, or imitate a release without scripts.
+// appsHost is one node's engine, which may be down, or imitate a release that does not confine secrets.
 type appsHost struct {
 	options apps.Options
 	engine  atomic.Pointer[apps.Server]
 	isOld   atomic.Bool
-
-	lacksOptions atomic.Bool // it runs scripts, but knows neither refresh.incremental nor refresh.live
 }
 
 func (h *appsHost) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -72,12 +70,8 @@ func (h *appsHost) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case e == nil:
 		panic(http.ErrAbortHandler)
-	case h.isOld.Load() && call == "refresh":
-		http.NotFound(w, r)
 	case h.isOld.Load() && call == "load":
-		without(`"refreshes"`)
-	case h.lacksOptions.Load() && call == "load":
-		without(`"refresh_options"`)
+		without(`"confines_secrets"`)
 	default:
 		e.ServeHTTP(w, r)
 	}
@@ -523,16 +517,12 @@ func (s *refreshCluster) disturb(r *rand.Rand, step int) {
 	}
 }
 
-// withOldEngine checks that a new schedule is refused while an engine cannot run scripts, and lets a run meet that engine.
+// withOldEngine lets a run meet an engine that gets no scripts.
 func (s *refreshCluster) withOldEngine(h *appsHost) {
 	h.isOld.Store(true)
 	defer h.isOld.Store(false)
 	time.Sleep(10 * time.Second)
 
-	_, err := s.sales.DeployApp(s.T.Context(), "sales", s.upload(s.sales, s.filesOf("refused", "46s")), nil)
-	if err == nil {
-		s.T.Error("a deployment succeeded beside an old engine, want it refused")
-	}
 	s.sales.RunTask(s.T.Context(), salesTask)
 	time.Sleep(scriptTime)
 }

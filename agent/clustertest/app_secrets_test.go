@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,18 +52,23 @@ func TestAuthorsManageOnlyTheSecretsOfTheirApps(t *testing.T) {
 	})
 }
 
-func TestAuthorsSetNoSecretWhileAnEngineIsOlder(t *testing.T) {
+func TestEngineThatDoesNotConfineSecretsGetsNoneUntilItRestarts(t *testing.T) {
 	withAuthorCluster(t, func(t *testing.T, s *authorCluster) {
-		e := s.engines[1]
-		e.mu.Lock()
-		e.outdated = true
-		e.mu.Unlock()
-		time.Sleep(10 * time.Second)
+		e := s.engines[0]
+		for _, outdated := range []bool{true, false} {
+			e.mu.Lock()
+			e.outdated = outdated
+			e.mu.Unlock()
+			time.Sleep(10 * time.Second)
+			s.succeeds(s.sales.PutAppSecret(t.Context(), "sales", "LD_PRELOAD", "mine"))
+			time.Sleep(5 * time.Minute)
 
-		_, err := s.sales.PutAppSecret(t.Context(), "sales", "PASSWORD", "mine")
-		s.equal("setting a secret as the author", problemCode(err), api.CodeConflict)
-		all, err := s.admin.AppSecrets(t.Context(), "sales")
-		s.equal("the secrets afterward", fmt.Sprint(all.Items, err), "[] <nil>")
-		s.succeeds(s.admin.PutAppSecret(t.Context(), "sales", "PASSWORD", "the administrator's"))
+			e.mu.Lock()
+			s.equal("whether the engine has the secret", e.secrets.Apps["sales"].Variables["LD_PRELOAD"] != nil, !outdated)
+			e.mu.Unlock()
+			status, err := e.node.API().Status(t.Context())
+			s.succeeds(status, err)
+			s.equal("whether a warning asks for a restart", strings.Contains(fmt.Sprint(status.Warnings), "too old to get secrets"), outdated)
+		}
 	})
 }

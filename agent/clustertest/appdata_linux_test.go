@@ -39,7 +39,8 @@ func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch file := filepath.Join(e.data, "sales", "list"); strings.TrimPrefix(r.URL.Path, engine.DefaultPrefix) {
 	case "load":
 		json.NewEncoder(w).Encode(engine.Report{
-			Version: 1, ListTag: "1" + e.failure, Apps: &engine.AppsReport{Folder: "/apps", DataFolder: e.data, Retiring: e.retiring},
+			Version: 1, ListTag: "1" + e.failure,
+			Apps: &engine.AppsReport{Folder: "/apps", DataFolder: e.data, Retiring: e.retiring, ConfinesSecrets: true},
 		})
 	case "documents":
 		json.NewEncoder(w).Encode(engine.DocumentList{Documents: []engine.ListedDocument{{Key: "sales", Discards: true, Error: e.failure}}})

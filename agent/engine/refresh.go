@@ -32,7 +32,7 @@ type RefreshRequest struct {
 	SecretsTag     string `json:"secrets_tag"` // the script starts only once the engine has these secrets
 	TimeoutSeconds int    `json:"timeout_seconds"`
 
-	// LastOutput is the content ID of the app's published fsm.OutputFile, or NoOutput. Agents of earlier releases leave it empty.
+	// LastOutput is the content ID of the app's published fsm.OutputFile, or NoOutput.
 	LastOutput string `json:"last_output,omitempty"`
 }
 

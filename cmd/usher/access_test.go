@@ -213,24 +213,6 @@ func TestGrantWithoutDocumentCoversTheWholeApplication(t *testing.T) {
 	}
 }
 
-func TestPresetsOmitSettingsThatTheFeatureLevelLacks(t *testing.T) {
-	for level, want := range map[uint32]bool{9: false, 10: true} {
-		server := newFakeAPI(t)
-		server.fill()
-		server.on("GET /v1/cluster", api.Cluster{FeatureLevel: level})
-		got := runCommand(t, newFixture(t), server, "application", "set", "grafana", "--preset", "shiny")
-		if !strings.Contains(got, "/usher-health") || strings.Contains(got, `"engine.cores":"1"`) != want {
-			t.Errorf("preset shiny at level %d:\n%s\nwant a health probe, and engine.cores: %v", level, got, want)
-		}
-		for _, product := range []string{"qliksense", "qlikview"} {
-			got := runCommand(t, newFixture(t), server, "application", "set", "grafana", "--preset", product)
-			if strings.Contains(got, `"engine.driver":"`+product) != want {
-				t.Errorf("preset %s at level %d:\n%s\nwant engine.driver: %v", product, level, got, want)
-			}
-		}
-	}
-}
-
 // An application's first grant asks for confirmation, and lists the documents that become inaccessible.
 func TestFirstGrantAsksForConfirmation(t *testing.T) {
 	for _, c := range []struct {
@@ -303,18 +285,12 @@ func TestRemovingAnApplicationWarnsOfItsCatalogueEntries(t *testing.T) {
 }
 
 func TestRemovingAnApplicationWarnsIfTheCatalogueIsUnreadable(t *testing.T) {
-	for _, c := range []struct {
-		status int
-		code   api.Code
-		warns  bool
-	}{{403, api.CodeDenied, true}, {404, api.CodeNotFound, false}} {
-		f, server := newFixture(t), newFakeAPI(t)
-		server.fill()
-		server.on("GET /v1/catalogue", refused(c.status, c.code, "no catalog", ""))
-		f.Vars["USHER_ADDRESS"], f.Terminal.In, f.Stdin = server.URL, true, strings.NewReader("n\n")
-		if _, _, stderr := f.Do("application", "remove", "grafana"); strings.Contains(stderr, "cannot check") != c.warns {
-			t.Errorf("application remove after status %d printed %q, want a warning: %v", c.status, stderr, c.warns)
-		}
+	f, server := newFixture(t), newFakeAPI(t)
+	server.fill()
+	server.on("GET /v1/catalogue", refused(403, api.CodeDenied, "no catalog", ""))
+	f.Vars["USHER_ADDRESS"], f.Terminal.In, f.Stdin = server.URL, true, strings.NewReader("n\n")
+	if _, _, stderr := f.Do("application", "remove", "grafana"); !strings.Contains(stderr, "cannot check") {
+		t.Errorf("application remove printed %q, want a warning", stderr)
 	}
 }
 

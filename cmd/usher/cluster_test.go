@@ -197,7 +197,6 @@ func TestDrainWaitsForTheDoorAndSaysWhatRemains(t *testing.T) {
 		{[]any{node(three, draining), node(two, draining)}, "waiting for 3 open pages", "still connected: 2 open pages"},
 		{[]any{node(three, standby), node(two, standby)}, "waiting for 3 open pages", "still connected: 2 open pages"},
 		{[]any{node(&api.DoorCount{Wait: wait}, draining), node(two, draining)}, "waiting until new connections go", "still connected: 2"},
-		{[]any{node(nil, draining)}, "", "not counted: the WebSockets and streams through its door"},
 	} {
 		f, client := newFixture(t), newFakeAPI(t)
 		client.fill()

@@ -78,7 +78,6 @@ func TestDoctorPrintsVerdictsAndSetsExitCode(t *testing.T) {
 		{name: "warnings", answer: examined(api.VerdictOK, api.VerdictWarning, api.VerdictOK, api.VerdictSkipped)},
 		{name: "failed", answer: examined(api.VerdictOK, api.VerdictWarning, api.VerdictFailed, api.VerdictFailed), code: command.ExitFailed},
 		{name: "denied", answer: refused(403, api.CodeDenied, "this request needs the role operator", ""), code: command.ExitDenied},
-		{name: "too-old", answer: refused(404, api.CodeNotFound, "there is nothing at /v1/doctor", ""), code: command.ExitFailed},
 		{name: "bad-configuration", answer: examined(api.VerdictOK), code: command.ExitFailed, change: func(f *fixture) { f.Vars["USHER_LOG_LEVEL"] = "loud" }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -24,7 +24,6 @@ func TestApplicationAddWithEngineURLSaysWhatWorks(t *testing.T) {
 	healthy := listed(url, peer.Healthy, "")
 	for name, tt := range map[string]struct {
 		line    string
-		level   uint32
 		doubt   api.Code // the agent refuses the change until the request accepts this
 		engines []any
 		exit    int
@@ -39,15 +38,10 @@ func TestApplicationAddWithEngineURLSaysWhatWorks(t *testing.T) {
 		"forced":           {line: url + " --force", doubt: api.CodeEngineUnreachable, engines: []any{healthy}, want: "is served"},
 		"license":          {line: url + " --force", doubt: api.CodeExceedsLicense, exit: command.ExitUsage, want: "add --yes"},
 		"license accepted": {line: url + " --yes", doubt: api.CodeExceedsLicense, engines: []any{healthy}, want: "warning: in doubt"},
-		"old cluster":      {line: url, level: 10, exit: command.ExitFailed, want: "needs feature level 11, but the cluster is at level 10"},
 		"node without URL": {line: ", --engines wiki --node n1", exit: command.ExitUsage, want: "has no engine URL"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, server := newFixture(t), newFakeAPI(t)
-			if tt.level == 0 {
-				tt.level = fsm.FeatureLevel
-			}
-			server.on("GET /v1/cluster", api.Cluster{FeatureLevel: tt.level})
 			server.on("GET /v1/engines", tt.engines...)
 			server.on("GET /v1/application-status", api.List[api.ApplicationStatus]{
 				Items: []api.ApplicationStatus{{Name: "wiki", URL: "http://wiki.example:8080/"}},
@@ -75,11 +69,12 @@ func TestApplicationListShowsApplicationsThatCannotServe(t *testing.T) {
 		Items: []api.Application{{Name: "down", EngineIDs: some}, {Name: "empty"}, {Name: "up", EngineIDs: some}},
 	})
 	server.on("GET /v1/application-status", api.List[api.ApplicationStatus]{Items: []api.ApplicationStatus{
-		{Name: "down", Engines: 1, Access: "granted"}, {Name: "empty"}, {Name: "up", Engines: 2, Healthy: 1, Access: "open"}, {Name: "default"},
+		{Name: "down", Engines: 1}, {Name: "empty"}, {Name: "default"},
+		{Name: "up", Engines: 2, Healthy: 1, OpenTo: &api.Audience{To: []string{fsm.ToAnyone}}},
 	}})
 	f.Vars["USHER_ADDRESS"] = server.URL
 	_, out, _ := f.Do("application", "list")
-	const want = "down - - no healthy engine granted empty - - no engine - up - - available anyone default all others all others no engine -"
+	const want = "down - - no healthy engine - empty - - no engine - up - - available anyone default all others all others no engine -"
 	if got := strings.Join(strings.Fields(out), " "); !strings.HasSuffix(got, want) {
 		t.Errorf("application list prints\n%s\nwant the rows %q", out, want)
 	}

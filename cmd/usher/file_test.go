@@ -44,7 +44,6 @@ type fakeLibrary struct {
 	changes  []api.FileChanges
 	revision uint64
 	open     []api.OpenFile // the open files that the response to each publication lists
-	released bool           // the agent does not know the field keep_directory
 
 	receiving func(context.Context, string) // called after each upload; the context is canceled when the client disconnects
 	sends     func(text string) string      // transforms a file's contents before they are downloaded
@@ -130,10 +129,6 @@ func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
 		defer l.mu.Unlock()
 		var in api.FileChanges
 		if err := json.NewDecoder(r.Body).Decode(&in); err != nil {
-			return
-		}
-		if l.released && in.Changes[0].KeepDirectory {
-			answer(w, api.PublishLine{Problem: &api.Problem{Code: api.CodeInvalid, Detail: "there is no field changes.keep_directory here"}})
 			return
 		}
 		l.changes = append(l.changes, in)
@@ -571,17 +566,15 @@ func TestPutKeepsEmptyDirectories(t *testing.T) {
 
 func TestRemovingAFileAsksToKeepItsDirectory(t *testing.T) {
 	for _, tt := range []struct {
-		line           string
-		released, want bool
+		line string
+		want bool
 	}{
 		{line: "remove documents/out/a", want: true},
 		{line: "move documents/out/a documents/b", want: true},
 		{line: "remove documents/out --recursive --yes"},
 		{line: "move documents/out documents/b"},
-		{line: "remove documents/out/a", released: true},
 	} {
 		l := newFakeLibrary(t, map[string]string{"out/a": "one"})
-		l.released = tt.released
 		code, out, err := l.run(newFixture(t), strings.Fields("file "+tt.line)...)
 		if code != 0 || slices.ContainsFunc(l.changes[0].Changes, func(c api.FileChange) bool { return c.KeepDirectory }) != tt.want {
 			t.Errorf("file %s sent %+v, want success and keep_directory: %t\n%s%s", tt.line, l.changes, tt.want, out, err)

@@ -785,6 +785,7 @@ func (a *fakeAPI) fillGrants() {
 		GrantSpec: api.GrantSpec{Application: "wiki", Path: "/hook", To: []string{"anyone"}},
 	}
 	a.on("GET /v1/grants", api.List[api.Grant]{Items: []api.Grant{finance, wiki}})
+	a.on("GET /v1/applications/default/audience", api.Audience{To: []string{"group:finance"}})
 	finance.Warnings = []string{"application default signs nobody in"}
 	stored, changed := finance, finance
 	stored.IfRemoved = []api.AccessChange{{Document: "Finance*", Refuses: finance.To}}

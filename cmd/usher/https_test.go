@@ -121,7 +121,6 @@ func TestHTTPSFlagUsesAPrivateCAForPrivateNames(t *testing.T) {
 		{"replacing, declined", convert + " --private-ca corp.internal", "n\n", public, []string{"exit 1"}, []string{put, "DELETE"}},
 		{"replacing", convert + " --private-ca corp.internal", "y\n", public, []string{"exit 0", removed}, nil},
 		{"not replacing", convert, "", public, []string{"exit 0"}, []string{"DELETE", "0ld"}},
-		{"older cluster", add + "wiki.lan", "", none, []string{"exit 1", "feature level 12"}, []string{put}},
 	} {
 		f, server := newFixture(t), newFakeAPI(t)
 		wiki := api.Application{Name: "wiki", ApplicationSpec: api.ApplicationSpec{Hosts: []string{"wiki.corp.internal"}}}

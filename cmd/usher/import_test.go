@@ -46,9 +46,6 @@ func TestQlikViewImportPreviewsAppliesOrRejectsAConfiguration(t *testing.T) {
 			a.on("PUT /v1/settings/user.header", api.Setting{Key: "user.header", Value: "X-Portal-User"})
 			a.on("POST /v1/cluster/rename", api.Cluster{Name: "usher"})
 		}},
-		{"older-servers", []string{"--config", "testdata/qlikview.xml", "--yes"}, func(a *fakeAPI) {
-			a.on("GET /v1/cluster", api.Cluster{ID: "7f3c", Name: "prod", FeatureLevel: 5})
-		}},
 		{"half-way", []string{"--config", "testdata/qlikview.xml", "--yes"}, func(a *fakeAPI) {
 			a.on("PUT /v1/settings/placement.strategy", refused(503, api.CodeNoQuorum, "no quorum: 1 of 3 servers reachable", ""))
 		}},

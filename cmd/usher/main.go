@@ -65,7 +65,7 @@ func addCommands(h *machine.Host) {
 	p.Tree = func() []*cli.Command {
 		node := machine.Commands(h)
 		started := 1 + slices.IndexFunc(node, func(c *cli.Command) bool { return c.Name == "agent" }) // from init to agent
-		operate := cluster.Commands(p, h)
+		operate := cluster.Commands(p)
 		watched := 1 + slices.IndexFunc(operate, func(c *cli.Command) bool { return c.Name == "status" }) // members and status
 		return slices.Concat(
 			command.Group("Get started", demo.Command(p, h.Node.Init)),

@@ -15,23 +15,21 @@ import (
 func TestRecoveryKeyIsReplacedOnlyAfterTheNewKeyWasPrinted(t *testing.T) {
 	const rotate = "POST /v1/recovery-key/rotate"
 	for name, c := range map[string]struct {
-		level       uint32
 		response    any
 		args        []string
 		mute, sends bool
 		says        string
 	}{
-		"confirmed": {11, api.Cluster{}, []string{"--yes"}, false, true, "existing ones still need key old"},
+		"confirmed": {api.Cluster{}, []string{"--yes"}, false, true, "existing ones still need key old"},
 		"the response is lost": {
-			11, refused(504, api.CodeUnknownOutcome, "the leader was lost", ""), []string{"--yes"}, false, true, "keep both",
+			refused(504, api.CodeUnknownOutcome, "the leader was lost", ""), []string{"--yes"}, false, true, "keep both",
 		},
-		"the output is closed":  {11, api.Cluster{}, []string{"--yes"}, true, false, "the recovery key is unchanged"},
-		"without confirmation":  {11, api.Cluster{}, nil, false, false, "add --yes"},
-		"nodes are not updated": {10, api.Cluster{}, []string{"--yes"}, false, false, "upgrade all nodes"},
+		"the output is closed": {api.Cluster{}, []string{"--yes"}, true, false, "the recovery key is unchanged"},
+		"without confirmation": {api.Cluster{}, nil, false, false, "add --yes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			client, f := newFakeAPI(t), newFixture(t)
-			client.on("GET /v1/cluster", api.Cluster{Name: "prod", FeatureLevel: c.level, RecoveryKeyID: "old"})
+			client.on("GET /v1/cluster", api.Cluster{Name: "prod", RecoveryKeyID: "old"})
 			client.on(rotate, c.response)
 			f.Vars["USHER_ADDRESS"] = client.URL
 			var stdout, stderr strings.Builder

@@ -7,7 +7,6 @@ import (
 	"go/token"
 	"go/types"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -48,48 +47,6 @@ func releasedGo(t *testing.T) []string {
 		}
 	}
 	return out
-}
-
-// releasedComparable lists the exported types that programs can compare with ==. Such a program no longer compiles if a
-// struct gains a slice or a map.
-func releasedComparable(t *testing.T) []string {
-	declared := map[string]ast.Expr{} // by names such as peer.ID
-	for _, pkg := range offeredPackages {
-		for _, file := range parsePackage(t, pkg) {
-			for node := range ast.Preorder(file) {
-				if spec, ok := node.(*ast.TypeSpec); ok {
-					declared[filepath.Base(pkg)+"."+spec.Name.Name] = spec.Type
-				}
-			}
-		}
-	}
-	var out []string
-	for _, pkg := range offeredPackages {
-		for key, typ := range declared {
-			name, ok := strings.CutPrefix(key, filepath.Base(pkg)+".")
-			if ok && token.IsExported(name) && isComparable(declared, filepath.Base(pkg), typ) {
-				out = append(out, pkg+" "+name)
-			}
-		}
-	}
-	return out
-}
-
-// isComparable reports whether a type in the package pkg supports ==. It assumes that types which are not declared do.
-func isComparable(declared map[string]ast.Expr, pkg string, typ ast.Expr) bool {
-	switch typ := typ.(type) {
-	case *ast.MapType, *ast.FuncType:
-		return false
-	case *ast.ArrayType:
-		return typ.Len != nil && isComparable(declared, pkg, typ.Elt)
-	case *ast.StructType:
-		return !slices.ContainsFunc(typ.Fields.List, func(f *ast.Field) bool { return !isComparable(declared, pkg, f.Type) })
-	case *ast.Ident:
-		return isComparable(declared, pkg, declared[pkg+"."+typ.Name])
-	case *ast.SelectorExpr:
-		return isComparable(declared, types.ExprString(typ.X), typ.Sel)
-	}
-	return true
 }
 
 // exportedDeclarations returns one line for each exported declaration in file, and an indented line for each exported

@@ -36,7 +36,7 @@ func TestReleased(t *testing.T) {
 	for name, now := range map[string]func(*testing.T) []string{
 		"commands": releasedCommands, "output": releasedOutput, "api": releasedAPI, "metrics": releasedMetrics,
 		"config": releasedConfig, "codes": releasedCodes, "license": releasedLicense,
-		"go": releasedGo, "comparable": releasedComparable,
+		"go": releasedGo,
 	} {
 		t.Run(name, func(t *testing.T) {
 			path, got := filepath.Join("testdata", "released", name+".txt"), whole(now(t))

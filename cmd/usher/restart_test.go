@@ -1,11 +1,9 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -30,12 +28,12 @@ func newRestartingAPI(t *testing.T) *restartingAPI {
 	respond := func(route string, f func() any) {
 		r.answers[route] = func(*http.Request) answer { return answer{status: 200, body: f()} }
 	}
-	r.on("GET /v1/cluster", api.Cluster{FeatureLevel: 12})
+	r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.StartLevel})
 	r.on("GET /v1/status", api.Status{Node: api.Ref{ID: "a"}, Quorum: true, Servers: api.Servers{Voters: 3, Reachable: 3}})
 	respond("GET /v1/nodes", func() any { return api.List[api.Node]{Items: []api.Node{*r.nodes["c"], *r.nodes["b"], *r.nodes["a"]}} })
 	for _, name := range []string{"a", "b", "c"} {
 		n := &api.Node{ID: peer.ID(name), Name: name, State: peer.StateActive, Version: "v1", Central: name == "c", Self: name == "a"}
-		installed := &api.Installation{FeatureLevel: 13, Outdated: true, Disconnected: 2}
+		installed := &api.Installation{FeatureLevel: fsm.StartLevel + 1, Outdated: true, Disconnected: 2}
 		r.nodes[name], r.installed[name] = n, installed
 		respond("POST /v1/nodes/"+name+"/installation", func() any { return installed })
 		respond("POST /v1/nodes/"+name+"/restart", func() any {
@@ -74,9 +72,7 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 		said, want string
 	}{
 		{"--all --yes", func(*restartingAPI) {}, 0, "3 nodes restarted; 6 open pages disconnected", "abc"},
-		{"--all --keep-apps --yes", func(*restartingAPI) {}, 1, "omit the flag for this upgrade", ""},
 		{"--all --keep-apps --yes", func(r *restartingAPI) { // b is already draining without the flag
-			r.on("GET /v1/cluster", api.Cluster{FeatureLevel: 13})
 			r.nodes["b"].Restart = &api.PlannedRestart{Boot: 1, Automatic: true}
 			r.nodes["b"].Boot = 1
 		}, 0, "3 nodes restarted", "bac"},
@@ -118,7 +114,6 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 			r.nodes["b"].Restart = &api.PlannedRestart{}
 		}, 1, "a planned restart: b", ""},
 		{"a --yes", func(r *restartingAPI) { r.nodes["a"].Voter, r.nodes["b"].Voter = true, true }, 0, "no quorum while a is down", "a"},
-		{"--all --yes", func(r *restartingAPI) { r.on("GET /v1/cluster", api.Cluster{FeatureLevel: 11}) }, 1, "restart --self on each node", ""},
 	} {
 		r := newRestartingAPI(t)
 		tt.prepare(r)
@@ -180,26 +175,28 @@ func TestRestartOfAllNodesContinuesAfterBrokenNodeIsRepaired(t *testing.T) {
 	}
 }
 
-func TestOlderAgentIsRestartedWithSystemctl(t *testing.T) {
-	for state, want := range map[string]string{"": "activate", fsm.ReasonDrained: "standby"} {
-		f, r := newFixture(t), newRestartingAPI(t)
-		n, verbs := r.nodes["a"], []string{}
-		f.machine.id = "a"
-		f.host.Manage = func(_ context.Context, verb, unit string) error {
-			if verbs = append(verbs, verb+" "+unit); verb+unit == "restartusher" {
-				n.Boot, n.StateReason = 1, state
+func TestRestartBelowTheStartLevelStopsNothingAndNamesTheObstacle(t *testing.T) {
+	for _, tt := range []struct {
+		status  peer.Status // of node b
+		version string
+		want    string
+	}{
+		{peer.StatusFailed, "v0.10.0", "these nodes are down: b"},
+		{peer.StatusAlive, "v0.7.0", "these nodes run an old release: b"},
+		{peer.StatusAlive, "(devel)", "these nodes run an old release: b"},
+		{peer.StatusAlive, "0.8.0-dev", "c has saved a snapshot"},
+	} {
+		for _, flags := range []string{"--all --yes", "--self --yes"} {
+			r := newRestartingAPI(t)
+			r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.StartLevel - 1})
+			for _, n := range r.nodes {
+				n.Status, n.Version = peer.StatusAlive, "v0.10.0"
 			}
-			return nil
-		}
-		r.on("GET /v1/cluster", api.Cluster{FeatureLevel: 11})
-		r.answers["POST /v1/nodes/a/drain"] = func(*http.Request) answer {
-			n.State, n.Count = peer.StateDraining, &api.Count{}
-			return answer{status: 200, body: n}
-		}
-		r.on("POST /v1/nodes/a/"+want, *n)
-		code, said, _ := r.run(f, "--self --yes")
-		if code != 0 || !slices.Contains(verbs, "restart usher-apps") || verbs[len(verbs)-1] != "restart usher" {
-			t.Errorf("exit %d after %q:\n%s\nwant 0, a restart of both units, and then %s", code, verbs, said, want)
+			r.nodes["b"].Status, r.nodes["b"].Version = tt.status, tt.version
+
+			if code, said, got := r.run(newFixture(t), flags); code != 1 || got != "" || !strings.Contains(said, tt.want) {
+				t.Errorf("%s: exit %d after restarting %q:\n%s\nwant 1, no restart, and %q", flags, code, got, said, tt.want)
+			}
 		}
 	}
 }

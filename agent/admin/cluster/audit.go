@@ -249,7 +249,7 @@ func sumAudit(c *rest.Call, from, to uint64) (rpc.AuditSum, error) {
 	if err != nil {
 		return rpc.AuditSum{}, err
 	}
-	return rpc.AuditSum{AuditDigest: v.AuditDigest(from, to), Level: fsm.AuditLevel}, nil
+	return rpc.AuditSum{AuditDigest: v.AuditDigest(from, to), Level: fsm.AuditLevel}, nil // Agents of 0.10.0 check the level.
 }
 
 // auditCopy is one node's digest of its audit rows, or the error that prevented getting it.
@@ -341,9 +341,6 @@ func auditCopies(c *rest.Call, servers []peer.ID, from, to uint64) []auditCopy {
 			s.AuditSum, s.err = sumAudit(c, from, to)
 		} else {
 			s.AuditSum, s.err = c.Peers().SumAudit(ctx, id, from, to)
-		}
-		if s.err == nil && s.Level != fsm.AuditLevel {
-			s.err = errors.New("the node runs another version of usher, so its rows cannot be compared")
 		}
 	})
 	return out

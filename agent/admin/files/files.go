@@ -15,7 +15,6 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
-	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
@@ -32,9 +31,8 @@ type Deps struct {
 	// ScanApp makes the engines take an app's files as of a revision and, with drop, stop and forget its earlier versions. It returns the
 	// running nodes that have not done that yet.
 	ScanApp func(c *rest.Call, app string, revision uint64, drop bool) []api.Ref
-	// RefreshEngine returns the name of the engines that run the scripts of apps, or a problem if a running agent or engine is too old
-	// for these settings.
-	RefreshEngine func(*rest.Call, *apps.Refresh) (string, error)
+	// RefreshEngine returns the name of the engines that run the scripts of apps.
+	RefreshEngine func(*rest.Call) string
 }
 
 type handlers struct {

@@ -86,8 +86,8 @@ func (h *handlers) refreshIn(c *rest.Call, row *fsm.Library, app string, setting
 		return off, rest.NewProblem(http.StatusConflict, api.CodeConflict,
 			"app "+app+": refresh in "+appSettings+" needs a newer usher on all nodes; nothing was changed", "finish the upgrade first")
 	}
-	r.Engine, err = h.RefreshEngine(c, declared)
-	return r, err
+	r.Engine = h.RefreshEngine(c)
+	return r, nil
 }
 
 func (h *handlers) readSettings(c *rest.Call, row *fsm.Library, settings fsm.FileChange) ([]byte, error) {

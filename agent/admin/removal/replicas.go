@@ -87,13 +87,12 @@ func (k Checker) soleOf(ctx context.Context, c *rest.Call, ch change, r replica)
 		return response.Sole
 	}
 
-	// The node is down or silent, runs an older version, or cannot open its folder. The state does not know its unpublished changes.
+	// The node is down or silent, or cannot open its folder. The state does not know its unpublished changes.
 	sole := library.SoleByState(ch.View, q.Library, q.Keepers)
-	problem, hasResponded := errors.AsType[*api.Problem](err)
-	isOlder := hasResponded && problem.Status == http.StatusNotFound
+	_, hasResponded := errors.AsType[*api.Problem](err)
 	isSilent := !hasResponded && r.node.ID != c.Self() && !ch.isDown(r.node)
 	wasWaiting := c.Request.Header.Get(api.HeaderFiles) == api.FilesKeep
-	sole.Unknown = r.library.Mode == fsm.ModeFolder && (isSilent || wasWaiting && !isOlder)
+	sole.Unknown = r.library.Mode == fsm.ModeFolder && (isSilent || wasWaiting)
 	return sole
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -48,12 +47,7 @@ func (c *Call) CallNode(name string, timeout time.Duration, query func(context.C
 	switch {
 	case err == nil:
 		return nil
-	// The other node does not know the route, so it runs an older release. Every release has this text in its error for an unknown
-	// route.
-	case errors.As(err, &p) && p.Code == api.CodeNotFound && strings.Contains(p.Detail, " at /v1/internal/"):
-		return NewProblem(http.StatusBadGateway, api.CodeUnreachable,
-			"node "+name+" runs an older usher that does not support this request", "upgrade it")
-	case p != nil:
+	case errors.As(err, &p):
 		return p
 	}
 	return NewProblem(http.StatusBadGateway, api.CodeUnreachable, "node "+name+" does not respond",

@@ -62,7 +62,7 @@ type engineApps struct {
 	Data  string                 `json:"data,omitempty"` // the library for the apps' data
 
 	RefreshOptions  bool `json:"refresh_options,omitempty"`  // see engine.AppsReport
-	ConfinesSecrets bool `json:"confines_secrets,omitempty"` // see engine.AppsReport; an earlier agent does not pass it on
+	ConfinesSecrets bool `json:"confines_secrets,omitempty"` // see engine.AppsReport; agents of 0.10.0 read both
 }
 
 // servesApps reports whether an engine is running and serves the library of apps. An engine for another folder may have apps with the
@@ -193,9 +193,6 @@ func (h *handlers) queryApps(c *rest.Call, v fsm.View, q appQuery) api.List[engi
 			return h.localApps(ctx, c, q)
 		}
 		err = c.Peers().Call(ctx, n.ID, http.MethodPost, "/v1/internal/apps", q, &part)
-		if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeNotFound { // The node runs an earlier release.
-			return part, nil
-		}
 		return part, err
 	}, func(parts []api.List[engineApps]) api.List[engineApps] {
 		out := api.List[engineApps]{Missing: down}

@@ -1,11 +1,9 @@
 package sessions
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -18,8 +16,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/apps"
+	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func (h *handlers) appSecretRoutes() []rest.Route {
@@ -64,12 +62,6 @@ func (h *handlers) putAppSecret(c *rest.Call, in api.SecretValue) (none api.Secr
 		return none, rest.Invalid("a secret must be one line until all nodes are upgraded", "upgrade them, or encode the value in base64")
 	}
 
-	if isFullAdmin := c.Caller.Role == fsm.RoleAdmin && c.Caller.Scope == nil; !isFullAdmin {
-		if err := h.checkAuthorsMaySet(c); err != nil {
-			return none, err
-		}
-	}
-
 	name := fsm.AppSecret(cmd.App, cmd.Variable)
 	if cmd.KeyID, cmd.Sealed, err = h.Seal(name, []byte(in.Value)); err != nil {
 		return none, err
@@ -84,32 +76,6 @@ func (h *handlers) putAppSecret(c *rest.Call, in api.SecretValue) (none api.Secr
 	return appSecretOf(row), nil
 }
 
-// checkAuthorsMaySet returns an error while a node may run an earlier release. Its engine would give a variable such as LD_PRELOAD to
-// processes that are not isolated yet. No feature level covers engines.
-func (h *handlers) checkAuthorsMaySet(c *rest.Call) error {
-	v := c.Backend().View()
-	found := h.queryApps(c, v, appQuery{})
-	if err := h.checkResponded(v, found.Missing); err != nil {
-		return err
-	}
-
-	engines := found.Items
-	self := cmp.Or(v.Node(c.Self()), &fsm.Node{})
-
-	for _, n := range v.Nodes() {
-		reports := slices.ContainsFunc(engines, func(e engineApps) bool { return e.Node.ID == n.ID })
-		isOld := slices.ContainsFunc(engines, func(e engineApps) bool { return e.Node.ID == n.ID && !e.ConfinesSecrets })
-		// A node that is down, or has no such engine now, would get the secret later.
-		mayBeOld := !reports && n.Class == peer.ClassServer && n.Version != self.Version
-		if isOld || mayBeOld {
-			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
-				"authors can set secrets only once the agent and the engine for apps on "+n.Name+" are upgraded; nothing was changed",
-				"an administrator sets the secret, or upgrades the node and runs usher node restart "+n.Name)
-		}
-	}
-	return nil
-}
-
 func removeAppSecret(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	_, err := c.Propose(&fsm.SetAppSecret{App: c.Request.PathValue("app"), Variable: c.Request.PathValue("name"), If: c.Condition.Match})
 	return api.Nothing{}, err
@@ -120,6 +86,8 @@ type Courier struct {
 	Backend rest.Backend
 	Engines func() []*engine.Engine
 	Open    func(name string) ([]byte, error)
+	Notices *node.Notices
+	Now     func() time.Time
 	Log     zerolog.Logger
 
 	DemoEngine func() string // see agent.Options
@@ -138,6 +106,15 @@ func (d Courier) Run(ctx context.Context) error {
 			if v.Cluster() == nil || !servesApps(v, d.Backend.ID(), st) {
 				continue
 			}
+
+			// An engine of 0.8.0 or earlier may outlive its agent. It would give a variable such as LD_PRELOAD, which an author can
+			// set, to processes that are not isolated yet.
+			if !st.Report.Apps.ConfinesSecrets {
+				text := "the engine for apps is too old to get secrets or to run scripts; restart it with usher node restart --self"
+				d.Notices.Set("old engine for apps", text, d.Now())
+				continue
+			}
+
 			if authenticated[e] = was[e]; was[e] && st.Report.Apps.SecretsTag == engine.SecretsTag(v) {
 				continue
 			}

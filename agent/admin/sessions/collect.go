@@ -2,7 +2,6 @@ package sessions
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -139,10 +138,6 @@ func (h *handlers) queryNodes(c *rest.Call, v fsm.View, a *sessionResults, q ses
 		for i := range part.Items {
 			s := &part.Items[i]
 			nameNodes(c, v, s, node, applications)
-			// An older release ignores the application filter, so treat a response with another application's session as unusable.
-			if q.Application != "" && s.Application != q.Application {
-				err = errors.ErrUnsupported
-			}
 			rows[i] = rest.Keyed[*api.Session]{Key: rest.SortKey(q.FindRequest, f, *s), Row: s}
 		}
 		if left := a.add(q, node, part, rows, err); len(a.nodes)-left == (9*len(a.nodes)+9)/10 {
@@ -256,14 +251,13 @@ func (h *handlers) gatherOrSoon(c *rest.Call, v fsm.View, nodes []peer.ID, q ses
 type sessionResults struct {
 	nodes []api.Ref // sorted by name
 
-	mu        sync.Mutex
-	rows      []rest.Keyed[*api.Session] // append-only
-	best      rest.TopN[string]          // the lowest sort keys so far
-	totals    api.Totals
-	uncounted bool               // a node sent no totals, so the sums are too low
-	more      bool               // some node has more rows
-	finished  map[peer.ID]bool   // nodes whose query has finished; false if the result was unusable
-	last      map[peer.ID]string // the last sort key from each node that has more rows
+	mu       sync.Mutex
+	rows     []rest.Keyed[*api.Session] // append-only
+	best     rest.TopN[string]          // the lowest sort keys so far
+	totals   api.Totals
+	more     bool               // some node has more rows
+	finished map[peer.ID]bool   // nodes whose query has finished; false if the result was unusable
+	last     map[peer.ID]string // the last sort key from each node that has more rows
 }
 
 // newSessionResults returns an accumulator for a caller that needs at most the given number of rows.
@@ -290,19 +284,13 @@ func (a *sessionResults) bound() string {
 // add records a node's response or error. rows holds the items of part with their sort keys. It returns the number of nodes that
 // are still pending.
 func (a *sessionResults) add(q sessionQuery, node api.Ref, part api.List[api.Session], rows []rest.Keyed[*api.Session], err error) int {
-	// A response without totals comes from an older release, which does not search or sort. It is usable only if the query needs
-	// neither.
-	older := part.Totals == nil
-	usable := err == nil && (!older || len(q.Words) == 0 && q.Column == "")
+	usable := err == nil && part.Totals != nil
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.finished[node.ID] = usable
 	left := len(a.nodes) - len(a.finished)
 	if !usable {
 		return left
-	}
-	if older {
-		a.uncounted, part.Totals = true, &api.Totals{}
 	}
 	a.totals.All += part.Totals.All
 	a.totals.States[node.Name] += part.Totals.All
@@ -334,9 +322,7 @@ func (a *sessionResults) firstExcept(n int, except map[peer.ID]string) api.List[
 			out.Missing = append(out.Missing, node)
 		}
 	}
-	if !a.uncounted { // Omit totals that would be too low.
-		out.Totals = &api.Totals{All: a.totals.All, Rows: a.totals.Rows, States: maps.Clone(a.totals.States)}
-	}
+	out.Totals = &api.Totals{All: a.totals.All, Rows: a.totals.Rows, States: maps.Clone(a.totals.States)}
 	if a.more {
 		out.Next = "more"
 	}

@@ -1,24 +1,17 @@
 package sessions
 
 import (
-	"cmp"
-	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
-	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
-	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // This file reports on the scripts of apps. The time of the served data comes from the engines, which read it in the output itself.
@@ -26,75 +19,15 @@ import (
 // outputDelay is how long new output may take to reach the users of a node. It allows for an app's default start_timeout.
 const outputDelay = 5 * time.Minute
 
-// refreshOptionsPath exists only on agents that know the newer keys of refresh. These change no state, so no feature level covers them.
+// refreshOptionsPath is queried by agents of 0.10.0, which refuse refresh.incremental and refresh.live unless every node responds.
 const refreshOptionsPath = "/v1/internal/refresh-options"
 
 // RefreshEngine implements files.Deps.RefreshEngine.
-func (d Deps) RefreshEngine(c *rest.Call, r *apps.Refresh) (string, error) {
-	key := "refresh"
-	switch {
-	case r.Incremental:
-		key = "refresh.incremental"
-	case r.Live:
-		key = "refresh.live"
+func (d Deps) RefreshEngine(c *rest.Call) string {
+	if engines := (&handlers{Deps: d}).queryApps(c, c.Backend().View(), appQuery{}).Items; len(engines) > 0 {
+		return engines[0].Engine
 	}
-	refuse := func(what, next string) error {
-		return rest.NewProblem(http.StatusConflict, api.CodeConflict, what+" is too old for "+key+" in usher-app.yaml; nothing was changed", next)
-	}
-
-	hasOptions := r.Incremental || r.Live
-	if hasOptions {
-		old := d.agentsWithout(c, refreshOptionsPath)
-		if len(old.Items) > 0 {
-			return "", refuse("the agent on "+old.Items[0].Name, "finish the upgrade first")
-		}
-		if err := d.checkResponded(c.Backend().View(), old.Missing); err != nil {
-			return "", err
-		}
-	}
-
-	name := ""
-	for _, e := range (&handlers{Deps: d}).queryApps(c, c.Backend().View(), appQuery{}).Items {
-		if !e.Refreshes || hasOptions && !e.RefreshOptions {
-			return "", refuse("the engine for apps on "+e.Node.Name, "an administrator runs usher node restart "+e.Node.Name)
-		}
-		name = cmp.Or(name, e.Engine)
-	}
-	return cmp.Or(name, fsm.AppsEngine), nil
-}
-
-// agentsWithout returns the running agents that lack an internal route, because they are of an earlier release. Even one without an engine
-// matters, because it can receive a deployment.
-func (d Deps) agentsWithout(c *rest.Call, path string) api.List[api.Ref] {
-	v := c.Backend().View()
-	state := d.Overview.State(v)
-	var others []api.Ref
-	for _, n := range v.Nodes() {
-		if n.Class == peer.ClassServer && n.ID != c.Self() && state.Alive(n.ID) {
-			others = append(others, rest.RefOf(v, n.ID))
-		}
-	}
-
-	query := func(ctx context.Context, n api.Ref) ([]api.Ref, error) {
-		err := c.Peers().Call(ctx, n.ID, http.MethodGet, path, nil, new(api.Nothing))
-		if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeNotFound {
-			return []api.Ref{n}, nil
-		}
-		return nil, err
-	}
-	return fanout.Collect(c, others, nil, query, fanout.TopOfParts(len(others), func(a, b *api.Ref) int { return rest.ByName(*a, *b) }))
-}
-
-// checkResponded returns a problem if a running node is among those that a check of versions has missed. It may be the old one.
-func (d Deps) checkResponded(v fsm.View, missing []api.Ref) error {
-	state := d.Overview.State(v)
-	for _, n := range missing {
-		if state.Alive(n.ID) {
-			return rest.NewProblem(http.StatusBadGateway, api.CodeUnreachable,
-				"cannot check the version of "+n.Name+", which did not respond; nothing was changed", "try again")
-		}
-	}
-	return nil
+	return fsm.AppsEngine
 }
 
 // servedData is the data that one node gives to the new users of an app.

@@ -154,16 +154,6 @@ func TestSessionMovedBackAndForthDoesNotLoop(t *testing.T) {
 	}
 }
 
-// Doors of older versions compare engines by the average number of requests in progress, so the response to a placement query must still
-// include that number.
-func TestOfferReportsRequestsInFlightForOlderDoors(t *testing.T) {
-	var a placement.Answer
-	a.Load.Usage.Busy, a.Load.Usage.Queue = 1000, 38_600
-	if got := offerOf("app", a).InFlight; got != 40 {
-		t.Errorf("%d requests in progress, want 40", got)
-	}
-}
-
 // Responses are estimated only for late nodes with fresh reports, not for nodes whose call failed.
 func TestLoadIsEstimatedOnlyForLateNodesWithFreshReports(t *testing.T) {
 	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{"a": {Reported: testTime}, "b": {Reported: testTime}}}

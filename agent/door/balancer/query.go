@@ -48,7 +48,7 @@ type Query struct {
 	// Key asks whether the one named engine would refuse a session derived from a client key. The engine may already have that
 	// session.
 	Key bool `json:"key,omitempty"`
-	// Proposal asks the session's arbiter where the session moves. Such a query names no engines, so older agents ignore it.
+	// Proposal asks the session's arbiter where the session moves. Such a query names no engines.
 	Proposal *Proposal `json:"proposal,omitempty"`
 	// Trace asks for the trace with this name. Such a query names no session.
 	Trace []byte `json:"trace,omitempty"`
@@ -71,22 +71,18 @@ type offer struct {
 	Name        string `json:"name"`
 	OK          bool   `json:"ok"`
 	Reason      string `json:"reason,omitempty"`
-	Sessions    int    `json:"sessions"`  // sessions that were open session.CountLag ago
-	InFlight    int    `json:"in_flight"` // the average number of requests in progress, for older doors that ignore Usage
+	Sessions    int    `json:"sessions"` // sessions that were open session.CountLag ago
 	Permille    int    `json:"load_permille"`
 	CPUPermille int    `json:"cpu_permille"`
 	MemFree     uint64 `json:"memory_free_bytes"`
 	MemTotal    uint64 `json:"memory_total_bytes"`
 
-	Usage peer.Usage `json:"usage,omitzero"` // older agents send none
+	Usage peer.Usage `json:"usage,omitzero"`
 }
 
 func offerOf(name string, a placement.Answer) offer {
-	l, u := a.Load, a.Load.Usage
-	return offer{
-		name, a.OK, string(a.Reason), l.Sessions, (u.Busy + u.Queue + 500) / 1000, l.Permille, l.CPUPermille, l.MemFreeBytes,
-		l.MemTotalBytes, u,
-	}
+	l := a.Load
+	return offer{name, a.OK, string(a.Reason), l.Sessions, l.Permille, l.CPUPermille, l.MemFreeBytes, l.MemTotalBytes, l.Usage}
 }
 
 func (o offer) answer(node peer.ID) placement.Answer {

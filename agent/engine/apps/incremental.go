@@ -23,10 +23,7 @@ const contentBlock = 4 << 20
 
 // restoreOutput unpacks the last output into the script's copy, whichever code has made it. last is RefreshRequest.LastOutput.
 func (r *scriptRun) restoreOutput(last string) error {
-	switch last {
-	case "":
-		return errors.New("this node's agent is too old for refresh.incremental; finish the upgrade")
-	case engine.NoOutput:
+	if last == engine.NoOutput {
 		r.out.note("the app has no output yet, so this run starts with an empty " + OutputDir + "/")
 		return nil
 	}

@@ -44,6 +44,11 @@ func (r *Runner) refresh(ctx context.Context, j scheduler.Job, out io.Writer) sc
 		return scheduler.Outcome{Err: fmt.Errorf("this node has no engine %q", j.Engine)}
 	}
 
+	// An engine of 0.8.0 or earlier would give an author's variables to processes that are not isolated yet.
+	if report := engines[i].Status().Report; report != nil && report.Apps != nil && !report.Apps.ConfinesSecrets {
+		return scheduler.Outcome{Err: errors.New("this node's engine for apps is too old to run scripts; restart it with usher node restart")}
+	}
+
 	overdue := fmt.Errorf("it took longer than %s; raise refresh.timeout in usher-app.yaml", api.Duration(j.Timeout))
 	ctx, cancel := context.WithTimeoutCause(ctx, j.Timeout, overdue)
 	defer cancel()

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Follows docs/operate/upgrade.md on three Debian machines with systemd, while users work through HAProxy and a task runs: an upgrade
-# from 0.4.0, an upgrade with one command, a total deadline, needrestart, a broken node, and a reboot of each node. It needs root,
+# from 0.10.0 with one command, a total deadline, needrestart, a broken node, and a reboot of each node. It needs root,
 # debootstrap and a cgroup2 mount.
 #
 #   ./scripts/e2e/restart/run.sh                   with a package built from the last commit
-#   ./scripts/e2e/restart/run.sh PACKAGE BINARY    with this package, and this binary of 0.4.0
+#   ./scripts/e2e/restart/run.sh PACKAGE BINARY    with this package, and this binary of 0.10.0
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
@@ -14,7 +14,7 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/machines.sh"
 cd "$(dirname "$0")/../../.."
 
-release=57b2070 # 0.4.0, the last release whose agents cannot restart themselves
+release=a87ab65 # 0.10.0, the newest release
 
 show_logs() { for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -n 10; done; tail -n 20 "$work/failures"; }
 pids() { guest "$1" systemctl show --value --property MainPID usher usher-apps | xargs; }
@@ -49,8 +49,7 @@ make_image() {
   local root=$work/image
   copy_debian restart systemd,needrestart "$root"
   dpkg-deb --raw-extract "$1" "$work/package"
-  repack new 2
-  repack next 3
+  repack next 2
   install "$2" "$work/package/usr/bin/usher"
   rm -r "$work/package/etc" "$work/package/DEBIAN/conffiles"
   repack old 1
@@ -137,18 +136,6 @@ with_users() {
   expect "none of $(wc -l <"$work/requests") requests has failed" test ! -s "$work/failures"
   guest 1 usher task history "$1" --output json >"$work/history"
   expect "the task has succeeded once" test "$(grep -c '"state": "succeeded"\|"attempt": 1,' "$work/history")/$(grep -c '"state"' "$work/history")" = 2/1
-}
-
-from_release() {
-  local n
-  for n in 1 2 3; do expect "n$n gets the package" guest "$n" dpkg -i /root/new.deb; done
-  expect "--all explains the steps for older agents" says 'restart --self on each node' 1 usher node restart --all --yes
-  for n in 2 3 1; do
-    expect "n$n restarts" guest "$n" usher node restart --self --yes --deadline 15s
-    tail -n 2 "$work/said"
-  done
-  expect "the feature level rises" soon guest 1 usher node drain n1 --until-restart --detach
-  expect "the drain is canceled" guest 1 usher node activate n1
 }
 
 one_command() {
@@ -243,7 +230,6 @@ inside() {
   ip address add 10.0.0.254/24 dev br0
   create_cluster
   start_balancer
-  with_users from-release from_release
   with_users one-command one_command
   with_users reboots reboots
   total_deadline

@@ -29,14 +29,6 @@ if (!kept(offset) || !document.cookie.includes('usher_zone=')) {
   if (zone !== root.dataset.zone && !stored && kept(named) && document.querySelector('.frame')) location.reload();
 }
 
-// Redirect bookmarks from older versions, which selected the view with a URL fragment.
-const views = { '#status': '', '#nodes': 'nodes', '#engines': 'nodes', '#sessions': 'sessions', '#documents': 'documents', '#tasks': 'tasks', '#settings': 'settings', '#audit': 'audit' };
-if (location.hash in views) {
-  const page = '/console/' + views[location.hash], to = document.querySelector('.door [name=to]');
-  if (to) to.value = page;
-  else if (location.pathname === '/console/') location.replace(page);
-}
-
 // Remove the parameter so that reloading the page does not show "Done." again.
 if (new URLSearchParams(location.search).has('done')) {
   const address = new URL(location.href);

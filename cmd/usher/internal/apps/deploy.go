@@ -136,7 +136,7 @@ func setUp(c *command.Call, host string) error {
 	switch {
 	case command.IsCode(err, api.CodeNotFound):
 		spec, only = api.ApplicationSpec{
-			Hosts: []string{host}, Engines: []string{application}, Settings: sessions.DropNewSettings(c, presets.All()[application]),
+			Hosts: []string{host}, Engines: []string{application}, Settings: presets.All()[application],
 		}, api.IfAbsent()
 		presets.Move(api.ApplicationSpec{}, &spec, application)
 	case err != nil:

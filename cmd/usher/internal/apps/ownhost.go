@@ -21,7 +21,7 @@ const hostsKey = string(fsm.DoorDocumentHosts)
 // host, and returns the certificate to wait for.
 func prepareOwnHost(c *command.Call, l api.Apps, name string) (*sessions.Certificates, error) {
 	host := strings.ToLower(c.CLI.String("own-host"))
-	if err := checkOwnHost(c, l.Engines, host); err != nil || host == "" {
+	if err := checkOwnHost(c, host); err != nil || host == "" {
 		return nil, err
 	}
 	all, err := command.ListAll(c, c.API.Applications)
@@ -59,11 +59,8 @@ func errNoApplication() error {
 	return command.Failed("an administrator creates it with --host HOST", "--own-host needs an application for the apps")
 }
 
-// checkOwnHost checks the form of the host, the caller's role and the versions of the nodes.
-func checkOwnHost(c *command.Call, engines []api.AppsEngine, host string) error {
-	if i := slices.IndexFunc(engines, func(e api.AppsEngine) bool { return !e.OwnHosts }); i >= 0 && host != "" {
-		return command.Failed("upgrade that node, and restart usher-apps there", "the engine on %s is too old for --own-host", engines[i].Node.Name)
-	}
+// checkOwnHost checks the form of the host and the caller's role.
+func checkOwnHost(c *command.Call, host string) error {
 	if host != "" && (!fsm.ValidHost(host) || host[0] == '*') {
 		return command.Usage("write it like sales.example, without a scheme, port or path", "--own-host: %.80q is not a host name", host)
 	}
@@ -72,12 +69,7 @@ func checkOwnHost(c *command.Call, engines []api.AppsEngine, host string) error 
 	} else if me.Role != string(fsm.RoleAdmin) {
 		return command.Failed("ask an administrator to add it once; later deployments keep the host", "--own-host needs the role admin")
 	}
-	cluster, err := command.Invoke(c, c.API.Cluster)
-	if err == nil && host != "" && cluster.FeatureLevel < fsm.KindRecordDeployment.Level() {
-		return command.Failed("upgrade the nodes that usher node list shows with an older version",
-			"--own-host needs feature level %d", fsm.KindRecordDeployment.Level())
-	}
-	return err
+	return nil
 }
 
 // setOwnHost gives a deployed app a host name of its own, or takes it away if host is empty.

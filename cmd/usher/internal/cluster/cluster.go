@@ -2,7 +2,6 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 
@@ -16,10 +15,10 @@ import (
 )
 
 // Commands returns the commands that operate a cluster.
-func Commands(p *command.Program, services Services) []*cli.Command {
+func Commands(p *command.Program) []*cli.Command {
 	return []*cli.Command{
 		{Name: "members", Usage: "list the nodes; the same as usher node list", Action: p.Action(command.Exactly(0), nodeList)},
-		statusCommand(p), consoleCommand(p), warningCommand(p), nodeCommand(p, services),
+		statusCommand(p), consoleCommand(p), warningCommand(p), nodeCommand(p),
 		settingCommand(p), auditCommand(p), centralCommand(p), clusterCommand(p), caCommand(p),
 	}
 }
@@ -71,9 +70,6 @@ func clusterCA(c *command.Call) error {
 	row, err := command.Invoke(c, c.API.Cluster)
 	if err != nil {
 		return err
-	}
-	if len(row.Authorities) == 0 {
-		return errors.New("the agent is too old to return the CA certificates; upgrade it")
 	}
 	out := authority{row.ID, transport.DoorName(row.ID), row.Fingerprints, row.Authorities}
 	return c.Print(out, func(o *output.Printer) {

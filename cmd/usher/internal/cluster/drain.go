@@ -72,10 +72,7 @@ func nodeDrain(c *command.Call) error {
 		d.planned = n.Restart
 	}
 	if after {
-		if d.then = n.StateThen; d.then == "" {
-			return command.Failed("upgrade usher on every node",
-				"%s is draining, but the responding node is too old to support --then-standby", n.Name)
-		}
+		d.then = n.StateThen
 	}
 	err = c.PollUntil(func(g *command.Progress) (bool, error) {
 		if n, err = command.InvokeWith(c, c.API.Node, string(n.ID), api.Stale(), api.Counted()); err != nil {
@@ -111,11 +108,7 @@ func nodeDrain(c *command.Call) error {
 	}
 	return c.Print(n, func(o *output.Printer) {
 		o.Line("%s is drained after %s: no session is left%s", n.Name, output.Duration(c.Now().Sub(began).Round(time.Second)), is)
-		switch {
-		case n.Count == nil:
-		case n.Count.Door == nil:
-			o.Line("not counted: the WebSockets and streams through its door, because it or the responding node runs an older version")
-		case n.Count.Door.Streams > 0:
+		if n.Count != nil && n.Count.Door != nil && n.Count.Door.Streams > 0 {
 			o.Line("still connected: %s; stopping the node disconnects these users", streamsText(n.Count.Door.Streams))
 		}
 		if n.Count != nil && n.Count.Expired > 0 {
@@ -313,7 +306,7 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 		over := (isEmpty || cannotEndMore) && polls >= settledPolls
 		if overdue && !over {
 			err := endSessions(c, e.ID)
-			if err == nil && e.Shared { // This fails if an agent has an earlier version.
+			if err == nil && e.Shared {
 				absentRemain = c.Do(func(ctx context.Context) error { return c.API.CloseEngineSessions(ctx, e.ID) })
 			}
 			return false, err

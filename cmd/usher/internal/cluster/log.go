@@ -27,8 +27,8 @@ type nodeLine struct {
 	api.LogLine
 }
 
-// logReader reads one node's log repeatedly. Each request starts at the time of the last line received, which works across restarts, for
-// archived logs and with older agents.
+// logReader reads one node's log repeatedly. Each request starts at the time of the last line received, which works across restarts and
+// for archived logs.
 type logReader struct {
 	node   string
 	filter api.LogFilter

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func nodeCommand(p *command.Program, services Services) *cli.Command {
+func nodeCommand(p *command.Program) *cli.Command {
 	reason := command.StringFlag("reason", "TEXT", "reason to record with the change")
 	engine := command.StringFlag("engine", "ENGINE", "only this engine of the node; a server without an agent needs no NODE")
 	self := command.BoolFlag("self", "instead of NODE, use the node that you are connected to, which is normally this machine")
@@ -60,7 +60,7 @@ func nodeCommand(p *command.Program, services Services) *cli.Command {
 				},
 				Action: p.Action(command.Between(0, 1), nodeDrain),
 			},
-			restartCommand(p, services),
+			restartCommand(p),
 			{
 				Name: "activate", Usage: "send new sessions to a node again", ArgsUsage: "NODE", Flags: []cli.Flag{reason, self, engine},
 				Action: p.Action(command.Between(0, 1), nodeActivate),
@@ -252,9 +252,6 @@ func printEngines(o *output.Printer, all []api.Engine) {
 	var rows [][]string
 	for _, e := range all {
 		load := output.Load(e.Usage)
-		if load == "" && e.LoadPermille != nil { // older agents report only LoadPermille
-			load = output.Percent(*e.LoadPermille)
-		}
 		health := string(e.Health)
 		if e.State == peer.StateDraining {
 			health += ", draining"

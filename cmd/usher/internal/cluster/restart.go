@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -22,7 +23,10 @@ const (
 	votersPatience  = time.Minute
 )
 
-func restartCommand(p *command.Program, services Services) *cli.Command {
+// hasStartLevel matches the versions from 0.8.0, which support fsm.StartLevel. The API reports each node's version, but not its level.
+var hasStartLevel = regexp.MustCompile(`^v?(0\.([89]|\d\d+)|[1-9]\d*)\.`)
+
+func restartCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "restart", Usage: "drain and restart a node, or all nodes in turn", ArgsUsage: "NODE",
 		Description: "The installed binary first checks each node's configuration. Each node then drains, waits for its task runs and open pages, " +
@@ -39,7 +43,7 @@ func restartCommand(p *command.Program, services Services) *cli.Command {
 			command.DurationInRange(command.DurationFlag("healthy-within", "how long each node may take to come back; 7m by default"), maxDrain),
 			command.YesFlag(),
 		},
-		Action: p.Action(command.Between(0, 1), func(c *command.Call) error { return nodeRestart(c, services) }),
+		Action: p.Action(command.Between(0, 1), nodeRestart),
 	}
 }
 
@@ -56,7 +60,7 @@ type restartResult struct {
 	Disconnected int         `json:"disconnected"`
 }
 
-func nodeRestart(c *command.Call, services Services) error {
+func nodeRestart(c *command.Call) error {
 	all := c.CLI.Bool("all")
 	if all && (c.CLI.Bool("self") || c.Arg(0) != "") {
 		return command.Usage("omit one of them", "--all cannot be given with NODE or --self")
@@ -79,17 +83,8 @@ func nodeRestart(c *command.Call, services Services) error {
 	if err != nil {
 		return err
 	}
-	if c.CLI.Bool("keep-apps") && cluster.FeatureLevel < fsm.KindRestartAgent.Level() {
-		return command.Failed("omit the flag for this upgrade; nothing was restarted",
-			"some nodes run a version that cannot keep its apps (feature level %d)", cluster.FeatureLevel)
-	}
-	// The level rises with the last node's restart, so an interrupted command may have to be completed at the higher one.
-	if cluster.FeatureLevel < fsm.KindDrainForRestart.Level() || one.Self && interruptedRestart(one) {
-		if !one.Self {
-			return command.Failed("run sudo usher node restart --self on each node in turn",
-				"some nodes run a version that cannot restart itself (feature level %d)", cluster.FeatureLevel)
-		}
-		return restartOlderAgent(c, services, one, nodes.Items)
+	if cluster.FeatureLevel < fsm.StartLevel {
+		return belowStartLevel(cluster.FeatureLevel, nodes.Items)
 	}
 	targets, rises, err := planRestarts(c, nodes.Items, one.ID, cluster.FeatureLevel)
 	if err != nil {
@@ -111,6 +106,36 @@ func nodeRestart(c *command.Call, services Services) error {
 		done = append(done, r)
 	}
 	return printRestarts(c, done)
+}
+
+// belowStartLevel refuses a restart after which the node would serve no one, and says what keeps the cluster's feature level down.
+func belowStartLevel(level uint32, nodes []api.Node) error {
+	refuse := func(why, next string) error {
+		return command.Failed(next+"; nothing was restarted",
+			"this version serves no users below feature level %d, and the cluster stays at %d %s", fsm.StartLevel, level, why)
+	}
+
+	var down, outdated []string
+	central := "the central node"
+	for _, n := range nodes {
+		switch {
+		case n.Status != peer.StatusAlive:
+			down = append(down, n.Name)
+		case !hasStartLevel.MatchString(n.Version):
+			outdated = append(outdated, n.Name)
+		case n.Central:
+			central = n.Name
+		}
+	}
+
+	switch {
+	case len(down) > 0:
+		return refuse("while these nodes are down: "+strings.Join(down, ", "), "start them, or run usher node remove "+down[0])
+	case len(outdated) > 0:
+		return refuse("while these nodes run an old release: "+strings.Join(outdated, ", "),
+			"stop all agents and start them with this version, or upgrade to 0.10.0 first")
+	}
+	return refuse("until "+central+" has saved a snapshot", "usher status on that node says why it cannot")
 }
 
 // announceRestarts warns of the open pages that the restarts end unless their users leave in time.
@@ -390,17 +415,10 @@ func awaitComeback(c *command.Call, n api.Node, label string, boot uint64, back 
 	return n, err
 }
 
-// checkUntilRestart returns an error unless all agents know --until-restart. An older one would drain the node permanently.
+// checkUntilRestart returns an error if --until-restart conflicts with another flag, or if the cluster cannot spare the node.
 func checkUntilRestart(c *command.Call) error {
 	if c.CLI.Bool("then-standby") {
 		return command.Usage("omit one of them", "--then-standby and --until-restart cannot both be given")
-	}
-	cluster, err := command.Invoke(c, c.API.Cluster)
-	if err == nil && cluster.FeatureLevel < fsm.KindDrainForRestart.Level() {
-		return command.Failed("omit the flag, and run usher node activate after the restart", "--until-restart needs every node to be upgraded")
-	}
-	if err != nil {
-		return err
 	}
 	name, err := nodeOrSelf(c)
 	if err != nil {

@@ -42,7 +42,7 @@ func statusRun(c *command.Call) error {
 		if nodes, err = command.ListAll(c, list); err != nil {
 			return err
 		}
-		// The status is useful without these, which an older agent or a limited token may not provide.
+		// The status is useful without these, which a limited token may not read.
 		cluster, _ = command.Invoke(c, c.API.Cluster, api.Stale())
 		applications, _ = command.Invoke(c, c.API.ApplicationAccess, api.Stale())
 	}

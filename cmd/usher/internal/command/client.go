@@ -371,8 +371,7 @@ func (c *Call) Arg(n int) string { return c.CLI.Args().Get(n) }
 // AllowStale returns a lister that reads the node's local state, so that it also works without a quorum.
 func AllowStale[T any](list Lister[T]) Lister[T] { return WithOption(list, api.Stale()) }
 
-// WithSearch applies --search, --sort and --state to a lister. Unset flags add nothing to the request, so older agents still accept
-// it.
+// WithSearch applies --search, --sort and --state to a lister. Unset flags add nothing to the request.
 func WithSearch[T any](c *Call, list Lister[T]) Lister[T] {
 	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) {
 		return list(ctx, append(opts[:len(opts):len(opts)], api.Search(c.CLI.String("search")), api.Sort(c.CLI.String("sort")),

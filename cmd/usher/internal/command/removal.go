@@ -18,7 +18,7 @@ func AbandonFilesFlag() cli.Flag {
 func (c *Call) abandonsFiles() bool { return c.CLI.Bool("abandon-files") || c.CLI.Bool("force") }
 
 // AnnounceRemoval says what the cluster loses if a node is removed, or gets other tags. It returns an error if the change will be refused,
-// so that no one confirms it in vain. If the preview fails, as with an older agent, the command goes on.
+// so that no one confirms it in vain. If the preview fails, the command goes on.
 func (c *Call) AnnounceRemoval(node string, spec api.RemovalSpec) error {
 	ctx, cancel := c.withTimeout()
 	defer cancel()

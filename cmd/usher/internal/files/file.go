@@ -313,13 +313,6 @@ func changeFiles(c *command.Call, library string, changes []api.FileChange) (api
 	}
 
 	done, err := ConfirmDiscard(c, send)
-	keeps := slices.ContainsFunc(changes, func(x api.FileChange) bool { return x.KeepDirectory })
-	if keeps && command.IsCode(err, api.CodeInvalid) && mayLackTrees(c) { // An older agent rejects the field.
-		for i := range changes {
-			changes[i].KeepDirectory = false
-		}
-		done, err = send(c.Ctx)
-	}
 	if c.Ctx.Err() != nil {
 		return done, command.Failed("usher file list "+library+" shows whether they did",
 			"interrupted while the changes were being committed: either all of them took effect, or none")

@@ -329,7 +329,7 @@ func libraryStatusRun(c *command.Call) error {
 		}
 		s.Missing = &m
 	}
-	if held, err := command.InvokeWith(c, c.API.HeldFiles, l.Name); err == nil { // Earlier releases lack the route.
+	if held, err := command.InvokeWith(c, c.API.HeldFiles, l.Name); err == nil { // The status is useful without them.
 		s.Held = held.Items
 	}
 	for _, f := range s.Held {

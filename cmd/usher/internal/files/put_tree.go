@@ -16,18 +16,6 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// supportsTrees reports whether the cluster has reached fsm.LevelTrees. It assumes so for a token that may not ask.
-func supportsTrees(c *command.Call) bool {
-	cluster, err := command.Invoke(c, c.API.Cluster)
-	return err != nil || cluster.FeatureLevel >= fsm.LevelTrees
-}
-
-// mayLackTrees is the opposite of supportsTrees, except that both are true for a token that may not read the level.
-func mayLackTrees(c *command.Call) bool {
-	cluster, err := command.Invoke(c, c.API.Cluster)
-	return err != nil || cluster.FeatureLevel < fsm.LevelTrees
-}
-
 // pathOf returns the library's path for one below the source. It escapes the names that usher file get has restored: those that the
 // destination has in escaped form, and invalid ones among an app's data.
 func (w *walker) pathOf(rel string) string {
@@ -84,10 +72,6 @@ func (p *uploadPlan) planEmptyDirs(c *command.Call, w *walker) {
 	if len(invalid) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because the name of this empty directory is invalid: %s%s\n", output.Printable(invalid[0]),
 			andMore(len(invalid)-1))
-	}
-	if len(dirs) > 0 && !supportsTrees(c) {
-		fmt.Fprintln(c.Stderr, "skipped the empty directories, because not all nodes are upgraded")
-		return
 	}
 	p.dirs = dirs
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -173,7 +172,6 @@ func planRollback(c *command.Call, p location, wanted []wantedFile, when string)
 	for _, f := range all {
 		now[f.Path] = f
 	}
-	allTimes := sync.OnceValue(func() bool { return supportsTrees(c) }) // Otherwise a time would displace a past version.
 	touches := 0
 	for _, f := range wanted {
 		is, there := now[f.Path]
@@ -181,9 +179,7 @@ func planRollback(c *command.Call, p location, wanted []wantedFile, when string)
 		ch := fileChange{Does: changeAdd, Path: f.Path, Size: f.Size, From: f.change.From}
 		same := there && is.Content == f.Content && is.Executable == f.Executable
 		otherTime := !isDirectory(is) && !f.Changed.IsZero() && !is.Changed.Equal(f.Changed)
-		if same && otherTime {
-			ch.touch = is.Size == 0 || allTimes()
-		}
+		ch.touch = same && otherTime
 		switch f.change.Etag = "*"; {
 		case ignores(l, f.Path):
 			continue

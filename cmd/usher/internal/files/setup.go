@@ -112,7 +112,7 @@ func libraryAddPreset(c *command.Call, preset, prefix string) error {
 			p.spec.Ignore = slices.Concat(ignore, p.spec.Ignore)
 		}
 		// Without support for files with one writer, these files must not be replicated at all.
-		if len(p.spec.OneWriter) > 0 && !c.CLI.IsSet("one-writer") && !supportsOneWriter(c, p.spec) {
+		if len(p.spec.OneWriter) > 0 && !c.CLI.IsSet("one-writer") && !supportsOneWriter(p.spec) {
 			p.spec.Ignore, p.spec.OneWriter = slices.Concat(p.spec.Ignore, p.spec.OneWriter), nil
 		}
 		if l := old[p.name]; l != nil && !p.serves(l) {
@@ -142,14 +142,9 @@ func libraryAddPreset(c *command.Call, preset, prefix string) error {
 	return c.Print(out, func(o *output.Printer) { printPreset(o, preset, all, out.Items) })
 }
 
-// supportsOneWriter reports whether the flags and the cluster's feature level allow a preset's files with one writer.
-func supportsOneWriter(c *command.Call, s api.LibrarySpec) bool {
-	if s.Mode != fsm.ModeFolder || slices.ContainsFunc(s.OneWriter, func(p string) bool { return library.Ignores(s.Ignore, p) }) {
-		return false
-	}
-	cluster, err := command.Invoke(c, c.API.Cluster)
-	// After an error, assume support: the caller's next request reports an unreachable API.
-	return err != nil || cluster.FeatureLevel >= fsm.KindPutOneWriterLibrary.Level()
+// supportsOneWriter reports whether the flags allow a preset's files with one writer.
+func supportsOneWriter(s api.LibrarySpec) bool {
+	return s.Mode == fsm.ModeFolder && !slices.ContainsFunc(s.OneWriter, func(p string) bool { return library.Ignores(s.Ignore, p) })
 }
 
 // printPreset prints the preset's libraries, their folders, and how to fill them.

@@ -77,35 +77,6 @@ func (b *binary) run(ctx context.Context, args ...string) ([]byte, error) {
 	return out, err
 }
 
-// CheckServices implements cluster.Services.
-func (h *Host) CheckServices(c *command.Call) error {
-	if err := h.Manage(c.Ctx, "is-active", "usher"); err != nil {
-		return command.Failed("drain the node and restart its agent yourself", "systemd does not run the agent on this machine: %w", err)
-	}
-	cfg, _, _, err := configure(h.Program, c.CLI)
-	if err != nil {
-		return err
-	}
-	s, err := command.Invoke(c, c.API.Status, api.Stale())
-	if err != nil {
-		return err
-	}
-	if id, err := h.Node.NodeID(cfg.DataDir); err != nil || id != s.Node.ID {
-		return command.Failed("run the command as root on that machine", "%s is not the node in %s", s.Node.Name, cfg.DataDir)
-	}
-	return nil
-}
-
-// RestartServices implements cluster.Services.
-func (h *Host) RestartServices(ctx context.Context) error {
-	if h.Manage(ctx, "is-active", "usher-apps") == nil {
-		if err := h.Manage(ctx, "restart", "usher-apps"); err != nil {
-			return err
-		}
-	}
-	return h.Manage(ctx, "restart", "usher")
-}
-
 // plannedRestart returns the result of a process that exits for usher node restart. With status 0, a unit with Restart=on-failure would
 // leave it stopped.
 func plannedRestart() error {

@@ -155,10 +155,6 @@ func probeAgent(ctx context.Context, client *api.Client) (bool, error) {
 
 func (h *Host) examineByAgent(ctx context.Context, client *api.Client, out *DoctorResult, local bool) error {
 	r, err := client.Doctor(ctx)
-	if command.IsCode(err, api.CodeNotFound) {
-		return command.Failed("upgrade usher on that node and restart its agent",
-			"the agent at %s is older than this command and cannot run the checks", client.Address())
-	}
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qliksense"
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/tasklist"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -110,7 +109,7 @@ func addSenseFile(export *qliksense.Export, path string) error {
 // senseState fetches the cluster's current nodes, applications, rules and providers.
 func senseState(c *command.Call) (qliksense.State, error) {
 	s := qliksense.State{
-		ValidName: peer.ValidName, CheckRule: rules.Check, Preset: sessions.DropNewSettings(c, presets.All()["qliksense"]),
+		ValidName: peer.ValidName, CheckRule: rules.Check, Preset: presets.All()["qliksense"],
 		Applications: map[string]api.ApplicationSpec{}, Rules: map[string]api.RuleSpec{}, Providers: map[string]api.ProviderSpec{},
 	}
 	if err := mustBeAdmin(c); err != nil {

@@ -150,13 +150,11 @@ func importState(c *command.Call, users bool) (qlikview.State, error) {
 	if err != nil {
 		return s, err
 	}
-	if row.FeatureLevel >= fsm.LevelOf(&fsm.SetSetting{Key: qlikview.IgnoreCaseKey, Value: "true"}) {
-		known, err := command.InvokeWith(c, c.API.Setting, qlikview.IgnoreCaseKey)
-		if err != nil {
-			return s, err
-		}
-		s.IgnoreCase = known.Value
+	ignoreCase, err := command.InvokeWith(c, c.API.Setting, qlikview.IgnoreCaseKey)
+	if err != nil {
+		return s, err
 	}
+	s.IgnoreCase = ignoreCase.Value
 	if users {
 		for _, one := range []struct {
 			key string
@@ -340,7 +338,7 @@ func adviseShares(c *command.Call, all []qlikview.Share) error {
 		return nil
 	}
 	l, err := command.ListAll(c, c.API.Libraries)
-	if err != nil && !command.IsCode(err, api.CodeNotFound) { // older agents do not support libraries
+	if err != nil {
 		return err
 	}
 	var libraries []qlikview.Library

@@ -152,7 +152,7 @@ func Bars(values []int) string {
 	return b.String()
 }
 
-// Audience says who can open something. It returns "" for nil, which older agents send.
+// Audience says who can open something. It returns "" for nil.
 func Audience(a *api.Audience) string {
 	if a == nil {
 		return ""

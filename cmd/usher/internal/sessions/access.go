@@ -53,9 +53,7 @@ func PrintAudience(c *command.Call, application, document, path string) error {
 	if err == nil {
 		return c.Print(a, func(o *output.Printer) { o.Line("who can open %s: %s", what, output.Audience(&a)) })
 	}
-	if !command.IsCode(err, api.CodeNotFound) { // Older agents lack the route.
-		c.Warn("cannot tell who can open %s now (%v); check with usher route explain", what, err)
-	}
+	c.Warn("cannot tell who can open %s now (%v); check with usher route explain", what, err)
 	return nil
 }
 

@@ -1,7 +1,6 @@
 package sessions
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -153,7 +152,7 @@ func applicationSettings(c *command.Call, s *api.ApplicationSpec) error {
 		if !ok {
 			return command.Usage("use one of: "+presetNames(), "there is no preset %q", name)
 		}
-		maps.Copy(settings, DropNewSettings(c, preset))
+		maps.Copy(settings, preset)
 	}
 	if c.CLI.IsSet("engine-ca") {
 		authorities, err := readAuthorities(c.CLI.String("engine-ca"))
@@ -272,9 +271,7 @@ func applicationList(c *command.Call) error {
 		return "no healthy engine"
 	}
 	row := func(a api.Application, hosts, engines string) []string {
-		s := statuses[a.Name]
-		older := cmp.Or(map[string]string{"open": fsm.ToAnyone}[s.Access], s.Access) // Older agents report only this.
-		return []string{a.Name, hosts, engines, state(a), cmp.Or(output.Audience(s.OpenTo), older)}
+		return []string{a.Name, hosts, engines, state(a), output.Audience(statuses[a.Name].OpenTo)}
 	}
 	return command.PrintList(c, c.API.Applications, []string{"APPLICATION", "HOSTS", "ENGINES", "STATE", "ACCESS"},
 		func(a api.Application) []string {
@@ -283,8 +280,8 @@ func applicationList(c *command.Call) error {
 		row(api.Application{Name: fsm.DefaultApplication}, "all others", "all others"))
 }
 
-// applicationStatuses returns the status of each application for output that people read. It is empty if the agent is too old to
-// report that, and with --output json.
+// applicationStatuses returns the status of each application for output that people read. It is empty if the request fails,
+// and with --output json.
 func applicationStatuses(c *command.Call) map[string]api.ApplicationStatus {
 	out := map[string]api.ApplicationStatus{}
 	if c.CLI.String("output") != command.FormatJSON {
@@ -430,7 +427,7 @@ func applicationRemove(c *command.Call) error {
 // warnOfCatalogue warns if removing an application would leave visible catalog entries to the default application.
 func warnOfCatalogue(c *command.Call, application string) {
 	entries, err := command.ListAll(c, c.API.Catalogue)
-	if err != nil && !command.IsCode(err, api.CodeNotFound) { // Older agents have no catalog.
+	if err != nil {
 		fmt.Fprintf(c.Stderr, "warning: cannot check whether this application's catalog entries would stay visible: %s; "+
 			"list them with usher catalogue list\n", output.Printable(err.Error()))
 	}
@@ -441,14 +438,6 @@ func warnOfCatalogue(c *command.Call, application string) {
 			return
 		}
 	}
-}
-
-// DropNewSettings removes from preset the settings that the cluster's feature level does not support yet, and returns preset.
-func DropNewSettings(c *command.Call, preset map[string]string) map[string]string {
-	return presets.DropNew(preset, func() uint32 {
-		cluster, _ := command.Invoke(c, c.API.Cluster) // if the API is unreachable, the next call reports that
-		return cluster.FeatureLevel
-	})
 }
 
 func presetNames() string { return strings.Join(presets.Names(), ", ") }

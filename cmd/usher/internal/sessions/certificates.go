@@ -147,10 +147,6 @@ func (h *Certificates) findRoot(have *[]api.DoorCertificate, host string) error 
 		return nil
 	}
 	ca, err := createRoot(c, *have, wanted)
-	if command.IsCode(err, api.CodeNotFound) || command.IsCode(err, api.Code(fsm.CodeFeature)) {
-		return command.Failed("upgrade the nodes that usher node list shows with an older version, or run usher cluster certificate add",
-			"nothing was changed, because %s needs a private CA, which needs feature level %d", host, fsm.LevelIntranet)
-	}
 	h.roots[host], h.created = ca.Root.Fingerprint, append(h.created, wanted)
 	*have = append(*have, api.DoorCertificate{
 		Name: doorcerts.RootName(wanted), Source: api.CertificateIsRoot, Hosts: []string{wanted}, Fingerprint: ca.Root.Fingerprint,

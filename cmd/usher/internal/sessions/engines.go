@@ -36,9 +36,6 @@ func EngineListCommand(p *command.Program) *cli.Command {
 func engineList(c *command.Call) error {
 	list := command.WithOption(command.WithSearch(c, c.API.Engines), api.OfApplication(c.CLI.String("application")))
 	l, err := command.ListAll(c, command.WithOption(list, api.WithDetails()))
-	if command.IsCode(err, api.CodeInvalid) { // Older agents reject the parameter for details.
-		l, err = command.ListAll(c, list)
-	}
 	if err != nil {
 		return err
 	}
@@ -88,11 +85,6 @@ func engineURLSpec(c *command.Call, s *api.ApplicationSpec) error {
 		}
 		s.EngineNodes, s.EngineTags = nil, nil
 		return nil
-	}
-	// An older agent would only report an unknown field. If the API is unreachable, the next call reports that.
-	if cluster, err := command.Invoke(c, c.API.Cluster); err == nil && cluster.FeatureLevel < fsm.LevelEngineURLs {
-		return command.Failed("upgrade usher on every node; until then, list the engine in each node's file and name it with --engines",
-			"--engine needs feature level %d, but the cluster is at level %d", fsm.LevelEngineURLs, cluster.FeatureLevel)
 	}
 	return nil
 }

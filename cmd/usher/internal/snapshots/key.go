@@ -41,17 +41,8 @@ type keyResult struct {
 	Key string `json:"recovery_key,omitempty"` // only from rotate
 }
 
-// clusterWithKey returns the cluster, and fails if the agent does not report its recovery key.
-func clusterWithKey(c *command.Call) (api.Cluster, error) {
-	row, err := command.Invoke(c, c.API.Cluster)
-	if err == nil && row.RecoveryKeyID == "" {
-		err = command.Failed("upgrade it", "the agent is too old to show or replace the recovery key")
-	}
-	return row, err
-}
-
 func keyShow(c *command.Call) error {
-	row, err := clusterWithKey(c)
+	row, err := command.Invoke(c, c.API.Cluster)
 	if err != nil {
 		return err
 	}
@@ -73,13 +64,9 @@ func keyShow(c *command.Call) error {
 // keyRotate replaces the cluster's recovery key. It prints the new key before it sends the public half to the cluster, so no failure can
 // leave the cluster with a key that nobody has.
 func keyRotate(c *command.Call) error {
-	old, err := clusterWithKey(c)
+	old, err := command.Invoke(c, c.API.Cluster)
 	if err != nil {
 		return err
-	}
-	if level := fsm.KindReplaceRecoveryKey.Level(); old.FeatureLevel < level {
-		return command.Failed("upgrade all nodes first", "replacing the recovery key needs feature level %d, but the cluster is at level %d",
-			level, old.FeatureLevel)
 	}
 	if err := c.Confirm("replace recovery key %s of cluster %s, so that it opens no later snapshot", old.RecoveryKeyID, old.Name); err != nil {
 		return err

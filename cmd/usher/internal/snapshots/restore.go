@@ -402,9 +402,8 @@ func omittedRows(c *command.Call, v fsm.View) ([]omission, error) {
 	var out []omission
 	var errs []error
 	add := func(found []omission, err error) {
-		if out = append(out, found...); !command.IsCode(err, api.CodeNotFound) { // an older agent lacks some of these lists
-			errs = append(errs, err)
-		}
+		out = append(out, found...)
+		errs = append(errs, err)
 	}
 	add(differingRows(c, "application", c.API.Applications, v.Applications(),
 		func(r api.Application) (string, uint64) { return r.Name, r.Modified }, func(r *fsm.Application) (string, uint64) {

@@ -17,7 +17,7 @@ const IgnoreCaseKey = "document.ignore_case"
 type State struct {
 	Cluster  string // the cluster's name
 	Strategy string // the current placement.strategy
-	// IgnoreCase is the current document.ignore_case, or "" if some nodes are too old to support it.
+	// IgnoreCase is the current document.ignore_case.
 	IgnoreCase string
 	// UserSource and UserHeader are the current user.source and user.header. They are needed only if Authentication.UsesHeader is
 	// true.
@@ -123,14 +123,8 @@ func joinCommand(machine string, now State) string {
 }
 
 func (p *Plan) documents(line int, now State) {
-	switch now.IgnoreCase {
-	case "false":
+	if now.IgnoreCase == "false" {
 		p.Changes = append(p.Changes, Change{line, ChangeSetting, IgnoreCaseKey, "false", "true"})
-	case "":
-		p.Left = append(p.Left, Left{
-			Line: line, What: "case-insensitive document names",
-			Instead: "upgrade all nodes, then run this import again to set " + IgnoreCaseKey,
-		})
 	}
 }
 

@@ -114,13 +114,13 @@ func TestInvalidClusterNameIsReportedUntilRenamed(t *testing.T) {
 	}
 }
 
-// QlikView ignores case in document names. The import enables that as soon as all nodes support it.
+// QlikView ignores case in document names. The import enables that.
 func TestImportMakesDocumentNamesCaseInsensitive(t *testing.T) {
 	k, s := Cluster{Line: 3}, state()
 	for _, c := range []struct {
 		now           string
 		changes, left int
-	}{{"true", 0, 0}, {"false", 1, 0}, {"", 0, 1}} {
+	}{{"true", 0, 0}, {"false", 1, 0}} {
 		s.IgnoreCase = c.now
 		if p := k.Plan(s); len(p.Changes) != c.changes || len(p.Left) != c.left {
 			t.Errorf("plan with ignore_case %q = %+v, want %d changes and %d manual steps", c.now, p, c.changes, c.left)

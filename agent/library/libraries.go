@@ -120,16 +120,7 @@ func (l *Libraries) remember(id uint64, disk folder.Disk) error {
 	if err != nil {
 		return err
 	}
-	temp := l.cfg.Memory + ".tmp"
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return durable.Rename(temp, l.cfg.Memory)
+	return durable.WriteFile(l.cfg.Memory, b)
 }
 
 // disk returns the recorded disk ID of a library's folder, or zero if there is none.

@@ -198,8 +198,8 @@ func (h *Service) keep(a fsm.Alert) {
 	b, err := json.Marshal(a)
 	if a.Key == "" {
 		err = durable.Remove(h.OutageFile)
-	} else if err = errors.Join(err, os.WriteFile(h.OutageFile+".new", b, 0o600)); err == nil {
-		err = durable.Rename(h.OutageFile+".new", h.OutageFile)
+	} else if err == nil {
+		err = durable.WriteFile(h.OutageFile, b)
 	}
 	if err != nil {
 		h.Log.Warn().Err(err).Msg("cannot save the record of a lost quorum")

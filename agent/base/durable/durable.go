@@ -1,5 +1,5 @@
-// Package durable renames and removes files in ways that survive a power failure and work on both Unix and Windows. It also reads
-// files with a size limit.
+// Package durable replaces, renames and removes files in ways that survive a power failure and work on both Unix and Windows. It also
+// reads files with a size limit.
 //
 //	                                         Unix                           Windows
 //	a directory change is durable            once the directory is synced   at once if it is a rename, otherwise soon

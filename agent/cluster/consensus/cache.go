@@ -150,19 +150,8 @@ func (w *cacheWriter) isOutdated(v fsm.View) bool {
 }
 
 func writeCache(path string, v fsm.View) error {
-	f, err := os.CreateTemp(filepath.Dir(path), datadir.CacheTemp+"*") // 0600
-	if err != nil {
-		return fmt.Errorf("write state cache: %w", err)
-	}
-	defer os.Remove(f.Name())
-	err = v.WriteCache(f)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("write state cache: %w", err)
-	}
-	if err := durable.Move(f.Name(), path); err != nil {
+	temp := filepath.Join(filepath.Dir(path), datadir.CacheTemp+"new")
+	if err := durable.Replace(path, temp, func(f *os.File) error { return v.WriteCache(f) }); err != nil {
 		return fmt.Errorf("write state cache: %w", err)
 	}
 	return nil

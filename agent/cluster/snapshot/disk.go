@@ -26,9 +26,8 @@ func (s *Saver) checkMounted() error {
 	case sameDir && is == was:
 		return nil
 	default:
-		if err := os.WriteFile(s.MountFile+".new", []byte(s.dir+"\n"+is), 0o600); err == nil {
-			_ = durable.Rename(s.MountFile+".new", s.MountFile) // A full data disk must not stop backups. The next check tries again.
-		}
+		// A full data disk must not stop backups. The next check tries again.
+		_ = durable.WriteFile(s.MountFile, []byte(s.dir+"\n"+is))
 		return nil
 	}
 }

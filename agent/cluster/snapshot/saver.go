@@ -274,18 +274,14 @@ func (s *Saver) save(ctx context.Context, to series, at time.Time) (v fsm.View, 
 	unconfirmed := s.confirm(rctx)
 	cancel()
 	path := to.path(at)
-	f, err := os.OpenFile(path+partSuffix, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
+	err = durable.Replace(path, path+partSuffix, func(f *os.File) (err error) {
+		if v, err = s.source.write(f, unconfirmed == nil); err != nil {
+			return err
+		}
+		return verify(f)
+	})
 	if err != nil {
 		return v, fmt.Errorf("save snapshot: %w", err)
-	}
-	if v, err = s.source.write(f, unconfirmed == nil); err == nil {
-		err = errors.Join(f.Sync(), verify(f))
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = durable.Rename(path+partSuffix, path)
-	}
-	if err != nil {
-		return v, errors.Join(fmt.Errorf("save snapshot: %w", err), os.Remove(path+partSuffix))
 	}
 	s.Log.Info().Str("file", path).Bool("newest", unconfirmed == nil).Msg("snapshot saved")
 	return v, nil

@@ -149,7 +149,7 @@ func (s *Store) Save() {
 	switch {
 	case !dirty:
 	case whole:
-		err = replaceFile(s.cfg.Path, data)
+		err = durable.WriteFile(s.cfg.Path, data)
 	default:
 		err = appendFile(s.cfg.Path, data)
 	}
@@ -194,13 +194,4 @@ func appendFile(path string, data []byte) error {
 	}
 	_, err = f.Write(data)
 	return errors.Join(err, f.Close())
-}
-
-func replaceFile(path string, data []byte) error {
-	temp := path + ".tmp"
-	if err := os.WriteFile(temp, data, 0o600); err != nil {
-		_ = os.Remove(temp) // it may not exist, and an agent removes it when it starts
-		return err
-	}
-	return durable.Move(temp, path)
 }

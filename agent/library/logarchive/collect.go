@@ -91,10 +91,7 @@ func (w *Writer) collect(v fsm.View, since time.Time) error {
 	was, name := jsonLine(w.read), filepath.Join(w.Dir, positionsFile)
 	err := errors.Join(w.drain(), w.collectOutput(v, since), w.collectAccess(since), w.collectEngine(since))
 	if is := jsonLine(w.read); !bytes.Equal(is, was) {
-		if failed := errors.Join(os.MkdirAll(w.Dir, 0o700), os.WriteFile(name+".tmp", is, 0o600)); failed != nil {
-			return errors.Join(err, failed)
-		}
-		return errors.Join(err, durable.Rename(name+".tmp", name))
+		return errors.Join(err, os.MkdirAll(w.Dir, 0o700), durable.WriteFile(name, is))
 	}
 	return err
 }

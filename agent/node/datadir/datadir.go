@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/agent/base/durable"
 )
 
 // Names of files and directories in a data directory.
@@ -130,7 +132,7 @@ func RemoveUnfinished(dir string) error {
 		return err
 	}
 	for _, e := range entries {
-		whole, partial := strings.CutSuffix(e.Name(), ".tmp")
+		whole, partial := strings.CutSuffix(e.Name(), durable.TempSuffix)
 		if partial {
 			_, partial = Of(whole)
 		}

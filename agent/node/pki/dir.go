@@ -254,7 +254,7 @@ func (d *Dir) Purge() error {
 	for _, name := range []string{
 		datadir.Certificate, datadir.Pending, datadir.NodeKey, datadir.SealKey, datadir.Authorities, datadir.NodeID, datadir.Contacts,
 	} {
-		if err := errors.Join(removeFile(d.path, name), removeFile(d.path, name+tempSuffix)); err != nil {
+		if err := errors.Join(removeFile(d.path, name), removeFile(d.path, name+durable.TempSuffix)); err != nil {
 			return fmt.Errorf("purge node files: %w", err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -133,7 +134,7 @@ func TestPrepareKeepsItsKeysAcrossRestarts(t *testing.T) {
 func TestInterruptedSaveLeavesNoPartialIdentity(t *testing.T) {
 	block := func(t *testing.T, d *Dir, name string) func() {
 		t.Helper()
-		dir := d.file(name + tempSuffix)
+		dir := d.file(name + durable.TempSuffix)
 		testkit.OK(t, os.MkdirAll(filepath.Join(dir, "x"), 0o700))
 		return func() { _ = os.RemoveAll(dir) }
 	}
@@ -252,7 +253,7 @@ func TestSaveRejectsMismatchedKeysAndCertificates(t *testing.T) {
 func TestPurgeRemovesOnlyTheIdentityFiles(t *testing.T) {
 	d, _, _ := newClusterDir(t)
 	mine := d.file("raft.db")
-	testkit.OK(t, errors.Join(os.WriteFile(mine, nil, 0o600), os.WriteFile(d.file(datadir.NodeKey+tempSuffix), nil, 0o600)))
+	testkit.OK(t, errors.Join(os.WriteFile(mine, nil, 0o600), os.WriteFile(d.file(datadir.NodeKey+durable.TempSuffix), nil, 0o600)))
 	testkit.OK(t, d.Purge())
 	if diff := cmp.Diff([]string{"raft.db"}, names(t, d)); diff != "" {
 		t.Errorf("left (-want +got):\n%s", diff)
@@ -381,13 +382,13 @@ func TestDirectoryLockHasOneHolderAtATime(t *testing.T) {
 
 func TestWriteFileLeavesNoTemporaryFile(t *testing.T) {
 	dir := t.TempDir()
-	testkit.OK(t, os.WriteFile(filepath.Join(dir, "f"+tempSuffix), []byte("left over"), 0o644))
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, "f"+durable.TempSuffix), []byte("left over"), 0o644))
 	testkit.OK(t, writeFile(dir, "f", []byte("new")))
 	info, err := os.Stat(filepath.Join(dir, "f"))
 	if err != nil || othersHaveAccess(info.Mode()) || string(mustRead(t, filepath.Join(dir, "f"))) != "new" {
 		t.Errorf("Stat = %v, %v, want a private file with the new content", info.Mode(), err)
 	}
-	if _, err := os.Stat(filepath.Join(dir, "f"+tempSuffix)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(dir, "f"+durable.TempSuffix)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Stat of the temporary file = %v, want ErrNotExist", err)
 	}
 }

@@ -47,39 +47,13 @@ func (e *ModeError) Error() string {
 	return fmt.Sprintf("%s has mode %04o, so other users can access its secrets: run: chmod %o %s", e.Path, e.Mode, e.Want, e.Path)
 }
 
-// writeFile replaces dir/name atomically: the file has its old content or its new one, and the
-// new one is on disk when writeFile returns.
-func writeFile(dir, name string, content []byte) (err error) {
-	temp := filepath.Join(dir, name+tempSuffix)
-	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("write %s: %w", name, err)
-	}
-	// O_EXCL: do not follow a link that another user created.
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return fmt.Errorf("write %s: %w", name, err)
-	}
-	defer func() {
-		if err != nil {
-			_ = os.Remove(temp)
-		}
-	}()
-	if _, err = f.Write(content); err == nil {
-		err = f.Sync()
-	}
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	if err == nil {
-		err = durable.Rename(temp, filepath.Join(dir, name))
-	}
-	if err != nil {
+// writeFile replaces dir/name durably.
+func writeFile(dir, name string, content []byte) error {
+	if err := durable.WriteFile(filepath.Join(dir, name), content); err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
 	return nil
 }
-
-const tempSuffix = ".tmp"
 
 // removeFile removes dir/name durably; it may be missing.
 func removeFile(dir, name string) error {

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -32,33 +33,20 @@ func (p *Program) CheckBinaryOutput() error {
 // WriteAtomically writes a temporary file that only this user can read, and renames it when it is
 // complete and on disk.
 func WriteAtomically(path string, write func(*os.File) error) error {
+	// The temporary name is random, because the directory is the user's. It is shortened, because names are limited to 255 bytes.
 	base := filepath.Base(path)
-	// Shorten the temporary file's name, because file names are limited to 255 bytes.
-	f, err := os.CreateTemp(filepath.Dir(path), "."+strings.ToValidUTF8(base[:min(len(base), 200)], "")+"-")
-	if err != nil {
-		var in *fs.PathError
-		if errors.As(err, &in) { // keep the temporary name out of the message
-			err = in.Err
-		}
-		return Failed("create the directory, or choose another location", "write %s: %w", path, err)
+	temp := filepath.Join(filepath.Dir(path), "."+strings.ToValidUTF8(base[:min(len(base), 200)], "")+"-"+rand.Text()[:10])
+	err := durable.Replace(path, temp, write)
+
+	// Keep the temporary name out of the message.
+	in, ok := errors.AsType[*fs.PathError](err)
+	switch {
+	case !ok || in.Path != temp:
+		return err
+	case in.Op == "open", in.Op == "remove":
+		return Failed("create the directory, or choose another location", "write %s: %w", path, in.Err)
 	}
-	err = write(f)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = durable.Rename(f.Name(), path)
-	}
-	var in *fs.PathError
-	if errors.As(err, &in) && in.Path == f.Name() { // report the final name instead of the temporary one
-		err = fmt.Errorf("%s %s: %w", in.Op, path, in.Err)
-	}
-	if err != nil {
-		if rerr := os.Remove(f.Name()); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
-			return errors.Join(err, rerr)
-		}
-	}
-	return err
+	return fmt.Errorf("%s %s: %w", in.Op, path, in.Err)
 }
 
 // maxPictureFile is how many bytes of a logo file are read. It exceeds the size limit for logos, so that validation can report an

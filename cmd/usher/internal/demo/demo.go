@@ -293,11 +293,7 @@ func (d *demo) writeState(ready *Ready) error {
 	if err != nil {
 		return fmt.Errorf("write demo state: %w", err)
 	}
-	path := filepath.Join(d.dir, stateName)
-	if err := os.WriteFile(path+".new", text, 0o600); err != nil {
-		return fmt.Errorf("write demo state: %w", err)
-	}
-	if err := durable.Move(path+".new", path); err != nil {
+	if err := durable.WriteFile(filepath.Join(d.dir, stateName), text); err != nil {
 		return fmt.Errorf("write demo state: %w", err)
 	}
 	return nil

@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/admin/doctor/probe"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/charset"
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/group"
 	"github.com/ushercluster/usher/agent/base/ipc"
@@ -197,7 +198,8 @@ func SecretsOf(cfg config.Config) [][]byte {
 	var out [][]byte
 	for _, path := range paths {
 		if b, err := readSecret(path); err == nil {
-			out = append(out, b)
+			text, _ := charset.Decode(b) // The agent uses the decoded secret, unless the file is binary.
+			out = append(out, b, []byte(text))
 		}
 	}
 	return out

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/charset"
 )
 
 // licensePage shows the license's validity and the use of its seats.
@@ -212,7 +213,12 @@ func applyLicenseDialog(v *request) (*dialog, error) {
 
 // applyLicense previews the changes on the first submission, and applies the license once the user confirms them.
 func applyLicense(v *request, form url.Values) (*pageModel, error) {
-	spec := api.LicenseSpec{Text: form.Get("text"), Serial: form.Get("serial"), Control: form.Get("control")}
+	text, err := charset.Text([]byte(form.Get("text")))
+	if err != nil {
+		return nil, &fieldError{"text", sentence(err.Error())}
+	}
+
+	spec := api.LicenseSpec{Text: text, Serial: form.Get("serial"), Control: form.Get("control")}
 	if form.Get("sure") != "" {
 		only := api.IfAbsent()
 		if etag := form.Get("etag"); etag != "" {

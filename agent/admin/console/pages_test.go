@@ -243,6 +243,25 @@ func TestFormInputSurvivesAnExpiredSignIn(t *testing.T) {
 	}
 }
 
+func TestUploadedTextIsDecodedBeforeItsPreview(t *testing.T) {
+	wide := func(text string) string { return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00" }
+	const tasks = "tasks: {new: {document: new, every: 2h}}"
+	for _, c := range []struct {
+		page, field, file string
+		code              int
+		want              string
+	}{
+		{"apply-license", "text", wide("SEATS"), http.StatusOK, `value="SEATS"`},
+		{"apply-license", "text", "SEATS\nM\xfcller", http.StatusUnprocessableEntity, "Line 2 is not text"},
+		{"import-tasks", "file", wide(tasks), http.StatusOK, `value="` + tasks + `"`},
+	} {
+		got := visitPage(t, testCluster(), http.MethodPost, at(c.page), url.Values{c.field: {c.file}}.Encode())
+		if got.Code != c.code || !strings.Contains(got.Body.String(), c.want) {
+			t.Errorf("%s with the file %q = %d, want %d and %s", c.page, c.file, got.Code, c.code, c.want)
+		}
+	}
+}
+
 func TestScheduleShowsItsTimeZoneIfTheBrowserUsesAnother(t *testing.T) {
 	for zone, want := range map[string]string{
 		"Europe/Berlin": "daily at 02:30<", "America/New_York": "daily at 02:30 (America/New_York)", "": "daily at 02:30 (UTC)",

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/charset"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -57,7 +58,12 @@ const (
 func importTasks(v *request, form url.Values) (*pageModel, error) {
 	cluster, _ := v.api.Cluster(v.ctx()) // A limited token may not read it, but cannot create calls either.
 
-	text := form.Get("file")
+	text, err := charset.Text([]byte(form.Get("file")))
+	if err != nil {
+		return nil, &fieldError{"file", sentence(err.Error())}
+	}
+	form.Set("file", text) // The preview keeps it in a hidden field, which would corrupt UTF-16.
+
 	v.console.parsing.Lock()
 	f, err := taskspec.ParseFile([]byte(text), cmp.Or(cluster.FeatureLevel, fsm.FeatureLevel))
 	v.console.parsing.Unlock()

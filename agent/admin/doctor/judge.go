@@ -73,21 +73,6 @@ func (f Facts) unknown(check string) []api.Line {
 	return one(skipped(check, why))
 }
 
-// bytesText formats a size in binary units.
-func bytesText(n uint64) string {
-	v, unit := float64(n), "B"
-	for _, u := range []string{"KiB", "MiB", "GiB", "TiB"} {
-		if v < 1024 {
-			break
-		}
-		v, unit = v/1024, u
-	}
-	if unit == "B" {
-		return fmt.Sprintf("%d B", n)
-	}
-	return fmt.Sprintf("%.1f %s", v, unit)
-}
-
 // durationText formats a duration, rounded for display.
 func durationText(d time.Duration) string {
 	switch a := d.Abs(); {

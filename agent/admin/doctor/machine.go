@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/hint"
 )
@@ -36,7 +38,7 @@ func disk(f Facts) []api.Line {
 	if d.Total > 0 {
 		percent = d.Free / max(d.Total/100, 1)
 	}
-	l := ok(check, "%s free of %s (%d %%) at %s", bytesText(d.Free), bytesText(d.Total), percent, d.Path)
+	l := ok(check, "%s free of %s (%d %%) at %s", humanize.IBytes(d.Free), humanize.IBytes(d.Total), percent, d.Path)
 	var largest Library
 	for _, library := range f.Libraries {
 		if library.SharesDataDisk && library.Past > largest.Past {
@@ -97,9 +99,9 @@ func memory(f Facts) []api.Line {
 	}
 	own := ""
 	if m.Own > 0 {
-		own = "; the agent uses " + bytesText(m.Own)
+		own = "; the agent uses " + humanize.IBytes(m.Own)
 	}
-	l := ok(check, "%s free of %s%s", bytesText(m.Free), bytesText(m.Total), own)
+	l := ok(check, "%s free of %s%s", humanize.IBytes(m.Free), humanize.IBytes(m.Total), own)
 	return one(withVerdict(l, m.Free < memoryFailed, m.Free < memoryWarning || m.Free < m.Total/100*memoryWarningPercent,
 		"find out what is using memory: "+hint.Local().Memory+"; drain the node if its engines need more"))
 }
@@ -172,7 +174,7 @@ func (l Library) judge() []api.Line {
 		out = append(out, space)
 	}
 	if used := api.QuotaUsed(l.Bytes, l.Quota); used >= api.QuotaWarning {
-		quota := ok(check+", quota", "%d%% in use: %s of %s", used, bytesText(uint64(l.Bytes)), bytesText(uint64(l.Quota))) //nolint:gosec // not negative
+		quota := ok(check+", quota", "%d%% in use: %s of %s", used, humanize.IBytes(uint64(l.Bytes)), humanize.IBytes(uint64(l.Quota))) //nolint:gosec // not negative
 		out = append(out,
 			withVerdict(quota, used >= api.QuotaUrgent, true,
 				"delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE; previous versions do not count toward it"))
@@ -181,7 +183,7 @@ func (l Library) judge() []api.Line {
 	if l.SharesDataDisk && (l.Quota == 0 || left > l.Free) {
 		seen := "has no quota"
 		if l.Quota > 0 {
-			seen = "may grow by " + bytesText(left) + ", and " + bytesText(l.Free) + " are free"
+			seen = "may grow by " + humanize.IBytes(left) + ", and " + humanize.IBytes(l.Free) + " are free"
 		}
 		out = append(out, ok(check+", disk", "%s is on the same disk as the data directory and %s: it could fill the disk and leave no "+
 			"space for the Raft log", l.Folder, seen).As(
@@ -191,12 +193,12 @@ func (l Library) judge() []api.Line {
 	if len(out) > 0 {
 		return out
 	}
-	return one(ok(check, "%s, %s free", l.Folder, bytesText(l.Free)))
+	return one(ok(check, "%s, %s free", l.Folder, humanize.IBytes(l.Free)))
 }
 
 // room returns the report line on the free space in a library's folder.
 func (l Library) room() api.Line {
-	space := ok("library "+l.Name+", room", "%s free of %s at %s", bytesText(l.Free), bytesText(l.Total), l.Folder)
+	space := ok("library "+l.Name+", room", "%s free of %s at %s", humanize.IBytes(l.Free), humanize.IBytes(l.Total), l.Folder)
 	return withVerdict(space, l.Free < DiskFailed, l.IsLow(), "free up space or grow the file system"+l.cleanAdvice())
 }
 
@@ -208,5 +210,5 @@ func (l Library) cleanAdvice() string {
 	if l.Past == 0 {
 		return ""
 	}
-	return "; usher library clean " + l.Name + " deletes previous versions, which use up to " + bytesText(l.Past)
+	return "; usher library clean " + l.Name + " deletes previous versions, which use up to " + humanize.IBytes(l.Past)
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/agnivade/levenshtein"
+
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 )
@@ -105,9 +107,10 @@ func (c *Call) TimeParam(name string) (time.Time, error) {
 
 // suggest returns advice for a mistyped name: the closest known name or, if none is close, all of them.
 func suggest(got string, known []string) string {
+	got = strings.ToLower(got[:min(len(got), 64)]) // The comparison takes time, and no known name is longer.
 	best, least := "", 3
 	for _, k := range known {
-		if d := editDistance(strings.ToLower(got), k); d < least {
+		if d := levenshtein.ComputeDistance(got, k); d < least {
 			best, least = k, d
 		}
 	}
@@ -118,29 +121,6 @@ func suggest(got string, known []string) string {
 		return "leave it out"
 	}
 	return "valid names are: " + strings.Join(known, ", ")
-}
-
-// editDistance returns the Levenshtein distance, or 64 if either string is longer than 64 bytes.
-func editDistance(a, b string) int {
-	if len(a) > 64 || len(b) > 64 {
-		return 64
-	}
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := diagonal
-			if a[i] != b[j] {
-				cost++
-			}
-			diagonal, row[j+1] = row[j+1], min(cost, row[j]+1, row[j+1]+1)
-		}
-	}
-	return row[len(b)]
 }
 
 const defaultLimit = 100

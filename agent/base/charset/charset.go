@@ -5,6 +5,7 @@ import (
 	"bufio"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -36,6 +37,15 @@ func Decode(file []byte) (string, error) {
 		return "", errors.New("the file starts as UTF-16 but is truncated or damaged: copy it again, or save it as UTF-8")
 	}
 	return plainText(string(text)), nil
+}
+
+// Text is Decode for a file that must be valid text. Its error names the first line that is not.
+func Text(file []byte) (string, error) {
+	text, err := Decode(file)
+	if line := FaultyLine(text); line > 0 {
+		return "", fmt.Errorf("line %d is not text in UTF-8 or UTF-16: save the file as UTF-8", line)
+	}
+	return text, err
 }
 
 func plainText(s string) string {

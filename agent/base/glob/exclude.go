@@ -8,6 +8,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/agent/base/charset"
 )
 
 // IgnoreFile is the name of the files that list what an upload of their directory leaves out. They have the syntax of .gitignore.
@@ -139,15 +141,19 @@ func readIgnoreFile(tree fs.FS, name string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxIgnoreFile))
-	return string(text), err
+
+	file, err := io.ReadAll(io.LimitReader(f, maxIgnoreFile))
+	if err != nil {
+		return "", err
+	}
+	return charset.Decode(file)
 }
 
 func parseIgnoreFile(text string) (rules []ignoreRule, _ error) {
-	if strings.Contains(text, "\x00") { // Windows PowerShell writes UTF-16, whose patterns would match nothing.
-		return nil, errors.New("it is not text in UTF-8")
+	if strings.Contains(text, "\x00") { // Its patterns would match nothing.
+		return nil, errors.New("it is not text in UTF-8 or UTF-16")
 	}
-	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
+	for i, line := range strings.Split(text, "\n") {
 		if line = strings.TrimRight(line, " \t\r"); line == "" || line[0] == '#' {
 			continue
 		}

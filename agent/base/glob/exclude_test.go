@@ -43,9 +43,19 @@ func TestIgnoreFilesFollowTheSyntaxOfGitignore(t *testing.T) {
 	}
 }
 
+func TestIgnoreFileMayHaveAnyEncodingThatWindowsWrites(t *testing.T) {
+	for _, file := range []string{"\ufeffa\r\n", "\xff\xfea\x00\r\x00\n\x00", "\xfe\xff\x00a", "# M\xfcller\r\na"} {
+		e := NewExcluder(fstest.MapFS{IgnoreFile: {Data: []byte(file)}})
+		ignored, err := e.Check("a", false)
+		if other, _ := e.Check("b", false); err != nil || ignored == other {
+			t.Errorf("with the file %q, Check gives %v for both a and b, and %v; want only a to be ignored", file, ignored, err)
+		}
+	}
+}
+
 func TestInvalidIgnoreFileIsAnError(t *testing.T) {
 	for text, want := range map[string]string{
-		"a\n[b": "app/.usherignore: line 2", `data\`: "line 1", "\xff\xfea\x00": "UTF-8", strings.Repeat("a", maxIgnoreFile+1): "64 KiB",
+		"a\n[b": "app/.usherignore: line 2", `data\`: "line 1", "ab\x00": "UTF-8", "\xff\xfea": "truncated", strings.Repeat("a", maxIgnoreFile+1): "64 KiB",
 	} {
 		_, err := NewExcluder(fstest.MapFS{"app/" + IgnoreFile: {Data: []byte(text)}}).Check("app/a", false)
 		if err == nil || !strings.Contains(err.Error(), want) {

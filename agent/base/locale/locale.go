@@ -12,6 +12,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/text/language"
+	"golang.org/x/text/message"
 )
 
 // Locale holds one user's language and time zone. Templates call its methods. In the zero value, T returns English.
@@ -56,13 +59,7 @@ func (l Locale) Count(n int, one, many string) string {
 }
 
 // Number formats an integer with thousands separators.
-func (l Locale) Number(n int) string {
-	s := strconv.Itoa(n)
-	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
-		s = s[:i] + l.T(",") + s[i:]
-	}
-	return s
-}
+func (l Locale) Number(n int) string { return message.NewPrinter(language.Make(l.Language)).Sprint(n) }
 
 // Uint is like Number for unsigned counters.
 func (l Locale) Uint(n uint64) string { return l.Number(int(min(n, math.MaxInt))) } //nolint:gosec // it fits
@@ -230,35 +227,21 @@ func joined(parts []map[string]string) map[string]string {
 // translated.
 func InLanguageOf(r *http.Request, now time.Time) Locale {
 	out := Of(r, now)
-	out.Language = preferred(strings.Join(r.Header["Accept-Language"], ","))
+	_, best := language.MatchStrings(matcher, strings.Join(r.Header["Accept-Language"], ","))
+	out.Language = languages[best].String()
 	out.texts = catalogues[out.Language]
 	return out
 }
 
-// preferred returns the supported language that best matches an Accept-Language header (RFC 9110 12.5.4). The default is English.
-func preferred(accept string) string {
-	best, weight := "en", 0.0
-	for entry := range strings.SplitSeq(accept, ",") {
-		tag, parameters, _ := strings.Cut(entry, ";")
-		language, _, _ := strings.Cut(strings.ToLower(strings.TrimSpace(tag)), "-")
-		if language != "en" && catalogues[language] == nil {
-			continue
-		}
-		q := 1.0
-		if value, ok := strings.CutPrefix(strings.TrimSpace(parameters), "q="); ok {
-			q, _ = strconv.ParseFloat(value, 64) // 0 if malformed
-		}
-		if q > weight { // on a tie, the first language wins
-			best, weight = language, q
-		}
-	}
-	return best
-}
+// languages lists English, which is the default, and the languages of the catalogues.
+var languages = []language.Tag{language.English, language.German}
+
+var matcher = language.NewMatcher(languages)
 
 // german returns the translations that this package uses to format numbers, dates and times.
 func german() map[string]string {
 	return map[string]string{
-		",": ".", ".": ",",
+		".":         ",",
 		"yesterday": "gestern", "today": "heute", "tomorrow": "morgen", "now": "jetzt",
 		"%s ago": "vor %s", "in %s": "in %s", "%s days ago": "vor %s Tagen", "in %s days": "in %s Tagen",
 		"1 day": "1 Tag", "%s days": "%s Tage", "%d h %d min": "%d Std. %d Min.", "%d h": "%d Std.",

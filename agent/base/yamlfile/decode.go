@@ -59,7 +59,7 @@ func (d decoder) value(n *yaml.Node, into reflect.Value, at string) error {
 func (d decoder) scalar(text string, into reflect.Value) (next string, err error) {
 	switch v := into.Addr().Interface().(type) {
 	case *time.Time:
-		*v, next, err = parseTime(text, d.zone)
+		*v, next, err = ParseTime(text, d.zone)
 		return next, err
 	case encoding.TextUnmarshaler:
 		return "correct the value", v.UnmarshalText([]byte(text))
@@ -186,9 +186,9 @@ func parseInt(text string) (n int, next string, err error) {
 	return int(f), "", nil
 }
 
-// parseTime parses a time in RFC 3339 or in one of YAML's forms, which may omit the offset, the seconds or the whole time of day. A
-// time without an offset is interpreted in zone.
-func parseTime(text string, zone *time.Location) (t time.Time, next string, err error) {
+// ParseTime parses a time in RFC 3339 or in one of YAML's forms, which may omit the offset, the seconds or the whole time of day. A
+// time without an offset is interpreted in zone. If it fails, next says how to write the time.
+func ParseTime(text string, zone *time.Location) (t time.Time, next string, err error) {
 	day, clock, _ := strings.Cut(strings.Replace(strings.ToUpper(text), "T", " ", 1), " ")
 	s := day + " " + strings.ReplaceAll(clock, " ", "") // "6:00 +01:00" is "6:00+01:00"
 	for _, layout := range []string{

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/ushercluster/usher/agent/base/charset"
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node/config"
@@ -120,7 +121,8 @@ func engineRoots(file string) (*x509.CertPool, error) {
 	if err != nil { // The machine has no system CAs, so only those in the file are trusted.
 		pool = x509.NewCertPool()
 	}
-	if !pool.AppendCertsFromPEM(b) {
+	text, _ := charset.Decode(b) // A damaged file has no text, and so no certificate.
+	if !pool.AppendCertsFromPEM([]byte(text)) {
 		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %s contains no certificate in PEM format", file)
 	}
 	return pool, nil

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/agnivade/levenshtein"
 )
 
 // Problem is one error in a configuration.
@@ -71,9 +73,11 @@ func (p Problems) errOrNil() error {
 // Closest returns the element of words that word is probably a misspelling of, or "" if none is similar. If several are equally
 // close, the first wins.
 func Closest(word string, words []string) string {
-	best, distance := "", min(4, len(word)/3+1)
+	// Swapped letters count as two edits, so a word of four letters may have that many.
+	edits := max(len(word)/3, min(len(word)-2, 2))
+	best, distance := "", min(edits, 3)+1
 	for _, w := range words {
-		if d := editDistance(word, w, distance); d < distance {
+		if d := levenshtein.ComputeDistance(word, w); d < distance {
 			best, distance = w, d
 		}
 	}
@@ -104,36 +108,6 @@ func suggestKey(key string) string {
 		return fmt.Sprintf("did you mean %s, in section %s?", name, section)
 	}
 	return fmt.Sprintf("did you mean %s?", key)
-}
-
-// editDistance returns the number of deletions, insertions, substitutions and transpositions between a and b (optimal string
-// alignment distance), capped at limit.
-func editDistance(a, b string, limit int) int {
-	if len(a)-len(b) >= limit || len(b)-len(a) >= limit {
-		return limit
-	}
-	rows := make([][]int, len(a)+1)
-	for i := range rows {
-		rows[i] = make([]int, len(b)+1)
-		rows[i][0] = i
-	}
-	for j := range rows[0] {
-		rows[0][j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		for j := 1; j <= len(b); j++ {
-			mistaken := 1
-			if a[i-1] == b[j-1] {
-				mistaken = 0
-			}
-			d := min(rows[i-1][j-1]+mistaken, rows[i][j-1]+1, rows[i-1][j]+1)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				d = min(d, rows[i-2][j-2]+1)
-			}
-			rows[i][j] = d
-		}
-	}
-	return min(rows[len(a)][len(b)], limit)
 }
 
 // ErrPermanent marks errors that a restart will not fix. A supervisor should not restart the agent until an operator has

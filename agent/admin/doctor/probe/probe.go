@@ -7,8 +7,6 @@ package probe
 
 import (
 	"context"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -286,20 +284,12 @@ func leafExpiry(path, keyPath string) (time.Time, error) {
 		s, err := certs.Open([]certs.Files{{Cert: path, Key: keyPath}}, nil, zerolog.Nop())
 		return s.Ends(), err
 	}
-	for {
-		var block *pem.Block
-		if block, text = pem.Decode(text); block == nil {
-			return time.Time{}, errors.New("the file contains no PEM certificate")
-		}
-		if block.Type != "CERTIFICATE" {
-			continue
-		}
-		leaf, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return time.Time{}, fmt.Errorf("parse the first certificate: %w", err)
-		}
-		return leaf.NotAfter, nil
+
+	chain, err := keypair.Certificates(text)
+	if err != nil {
+		return time.Time{}, err
 	}
+	return chain[0].NotAfter, nil
 }
 
 // Libraries inspects the folder of each library and returns a copy of all with the results added.

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/charset"
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -128,19 +129,19 @@ func providerChange(c *command.Call, s *api.ProviderChange) error {
 			s.Kind, s.Scopes = samlKind, nil
 		}
 		if s.MetadataURL, s.MetadataXML = from, ""; !strings.Contains(from, "://") {
-			b, err := durable.ReadFile(from, maxProviderFile)
+			text, err := readProviderText(from)
 			if err != nil {
 				return fmt.Errorf("read metadata: %w", err)
 			}
-			s.MetadataURL, s.MetadataXML = "", string(b)
+			s.MetadataURL, s.MetadataXML = "", text
 		}
 	}
 	if file := c.CLI.String("ca-file"); file != "" {
-		b, err := durable.ReadFile(file, maxProviderFile)
+		text, err := readProviderText(file)
 		if err != nil {
 			return fmt.Errorf("read certificates: %w", err)
 		}
-		s.CA = string(b)
+		s.CA = text
 	}
 	if file := c.CLI.String("keytab"); file != "" {
 		var err error
@@ -340,4 +341,12 @@ func providerTest(c *command.Call) error {
 		return command.Failed("usher provider show "+c.Arg(0)+" shows the provider's configuration", "%s", t.Problem)
 	}
 	return err
+}
+
+func readProviderText(path string) (string, error) {
+	file, err := durable.ReadFile(path, maxProviderFile)
+	if err != nil {
+		return "", err
+	}
+	return charset.Decode(file)
 }

@@ -116,7 +116,7 @@ func TestProgressMeterPrintsRateAndRemainingTime(t *testing.T) {
 		m.add(0, 10<<20)
 	}
 	m.done()
-	want := "sent 20.0 MiB of 100.0 MiB, 0 of 3 files, 13.3 MiB/s, 6s left\nsent 40.0 MiB of 100.0 MiB, 0 of 3 files, 3.2 MiB/s, 18s left\n"
+	want := "sent 20 MiB of 100 MiB, 0 of 3 files, 13 MiB/s, 6s left\nsent 40 MiB of 100 MiB, 0 of 3 files, 3.2 MiB/s, 18s left\n"
 	if got := f.Err.String(); got != want {
 		t.Errorf("the meter printed:\n%swant:\n%s", got, want)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
 	"github.com/ushercluster/usher/agent/library/archive"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -22,14 +23,17 @@ func (p location) contains(path string) bool {
 
 // parseAt parses the value of --at. It also accepts a time as the commands print it, and one in the local zone.
 func parseAt(text string, now time.Time) (time.Time, error) {
-	at, err := api.ParseSince(strings.Replace(text, " ", "T", 1), now)
-	for _, layout := range []string{time.DateTime, "2006-01-02 15:04"} {
-		if err != nil {
-			at, err = time.ParseInLocation(layout, strings.Replace(text, "T", " ", 1), now.Location())
-		}
+	var next string
+	at, err := api.ParseSince(text, now)
+	if err != nil {
+		at, next, err = yamlfile.ParseTime(text, now.Location())
 	}
+
 	switch {
-	case err != nil || at.IsZero():
+	// A clock change has skipped or repeated this local time.
+	case err != nil && !at.IsZero():
+		return at, command.Usage(next, "--at: %s", err)
+	case at.IsZero():
 		return at, command.Usage("write it like 2030-01-31T06:00:00Z, '2030-01-31 06:00' for a local time, or 24h", "--at: invalid time %q", text)
 	case at.After(now):
 		return at, command.Usage("specify an earlier time", "--at: %s is in the future", output.Time(at))

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/fsm"
@@ -46,17 +48,7 @@ func Age(d time.Duration) string {
 func Time(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05Z") }
 
 // Bytes formats a size in binary units.
-func Bytes(n uint64) string {
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
-	v, i := float64(n), 0
-	for v >= 1024 && i < len(units)-1 {
-		v, i = v/1024, i+1
-	}
-	if i == 0 {
-		return fmt.Sprintf("%d B", n)
-	}
-	return fmt.Sprintf("%.1f %s", v, units[i])
-}
+func Bytes(n uint64) string { return humanize.IBytes(n) }
 
 // Percent formats thousandths as a rounded percentage.
 func Percent(permille int) string { return fmt.Sprintf("%d%%", (permille+5)/10) }

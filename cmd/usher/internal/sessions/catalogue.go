@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/charset"
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -164,12 +165,16 @@ func catalogueImport(c *command.Call) error {
 
 // readCatalogue reads a file in the format of usher catalogue list --output json.
 func readCatalogue(c *command.Call, path string) (all api.List[api.CatalogueEntry], err error) {
-	text, err := c.ReadImport(path, maxCatalogueFile)
+	file, err := c.ReadImport(path, maxCatalogueFile)
 	if err != nil {
 		return all, err
 	}
 	const next = "use the format of usher catalogue list --output json"
-	if err := json.Unmarshal(text, &all); err != nil {
+	text, err := charset.Text(file)
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &all)
+	}
+	if err != nil {
 		return all, command.ImportError(path, next, err)
 	}
 	if all.Items == nil {

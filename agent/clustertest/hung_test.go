@@ -1,6 +1,9 @@
 package clustertest
 
 import (
+	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -95,17 +98,32 @@ func (c *hungCluster) poll() {
 	c.polls.Go(func() { b.Get("/poll") })
 }
 
-// wantPages checks which engine responds when the users load a page. nil means none.
+// wantPages checks which engine responds when the users load a page. nil means that they wait until their browsers give up.
 func (c *hungCluster) wantPages(when string, want *fakeEngine) {
 	c.T.Helper()
-	name := ""
-	if want != nil {
-		name = want.node.Name
-	}
 	for i, b := range c.users {
-		if got := b.Navigate("/"); got.Node != name {
-			c.T.Errorf("%s, user %d got %v from %q, want the response of %q", when, i, got, got.Node, name)
+		got := b.Navigate("/")
+		switch {
+		case want == nil && !errors.Is(got.err, context.DeadlineExceeded):
+			c.T.Errorf("%s, user %d got %v from %q, want a timeout", when, i, got, got.Node)
+		case want != nil && got.Node != want.node.Name:
+			c.T.Errorf("%s, user %d got %v from %q, want the response of %q", when, i, got, got.Node, want.node.Name)
 		}
+	}
+}
+
+// awaitHealthy waits until every door counts that many healthy engines.
+func (c *hungCluster) awaitHealthy(engines int) {
+	c.T.Helper()
+	for _, door := range c.Up() {
+		b := c.newUser(door)
+		c.Eventually(time.Minute, fmt.Sprintf("%d healthy engines at the door of %s", engines, door.Name), func() bool {
+			var page struct {
+				Healthy int `json:"engines_healthy"`
+			}
+			testkit.OK(c.T, json.Unmarshal([]byte(b.Get("/usher/status", "Accept", "application/json").text), &page))
+			return page.Healthy == engines
+		})
 	}
 }
 
@@ -246,7 +264,7 @@ func TestUsersStayIfAllEnginesHang(t *testing.T) {
 
 		c.first.hangFor(0)
 		c.second.hangFor(0)
-		time.Sleep(10 * time.Second)
+		c.awaitHealthy(2)
 		c.wantPages("afterward", c.first)
 	})
 }
@@ -267,7 +285,7 @@ func TestLeavingLeadsToAHealthyEngineAtOnce(t *testing.T) {
 	// An engine whose probes only connect counts as healthy.
 	withProbes(t, []string{"/health"}, func(c *hungCluster) {
 		c.first.hangFor(time.Hour)
-		time.Sleep(15 * time.Second)
+		c.awaitHealthy(1)
 		c.wantPages("before they leave", nil)
 		for _, b := range c.users {
 			b.Post("/usher/leave", "")

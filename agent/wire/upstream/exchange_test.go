@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -379,12 +381,30 @@ func TestCancellationClosesEngineConnectionAtOnce(t *testing.T) {
 }
 
 func TestAlreadyCanceledRequestIsNotSent(t *testing.T) {
-	withEngine(t, Config{}, answering(ok2), func(l *poolWithEngine) {
+	var received atomic.Int64
+	count := func(l *engineConn) {
+		for l.request() != nil {
+			received.Add(1)
+			l.say(ok2)
+		}
+	}
+	withEngine(t, Config{}, count, func(l *poolWithEngine) {
 		ctx, cancel := context.WithCancel(l.Context())
 		cancel()
-		_, err := l.pool.RoundTrip(ctx, get())
-		isErr[*NotSentError](l.T, err)
-		wantIs(l.T, err, context.Canceled)
+
+		// The second round finds an idle connection, so no dial can notice the cancellation.
+		for sent := range int64(2) {
+			_, err := l.pool.RoundTrip(ctx, get())
+			isErr[*NotSentError](l.T, err)
+			wantIs(l.T, err, context.Canceled)
+			synctest.Wait()
+			if got := received.Load(); got != sent {
+				l.Errorf("the engine has received %d requests, want %d", got, sent)
+			}
+
+			_, _, err = l.do(get())
+			testkit.OK(l.T, err)
+		}
 	})
 }
 

@@ -277,8 +277,8 @@ func Memory(pid int, name string) (float64, error) {
 }
 
 // These ports are below the ephemeral range (from 32768 on Linux). An ephemeral port could be taken by an outgoing connection
-// before the intended process listens on it.
-const firstPort, lastPort = 20_000, 32_767
+// before the intended process listens on it. They are above the apps' ports, 23000 to 23999, which an engine may take at any time.
+const firstPort, lastPort = 24_000, 32_767
 
 // Ports are allocated sequentially from a random start, so that none is returned twice. An allocated port still looks free until
 // its process starts, and during restarts.

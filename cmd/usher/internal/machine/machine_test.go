@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -212,6 +213,31 @@ func TestSystemdIsToldOfReadinessAndStop(t *testing.T) {
 
 // The watchdog needs a response from the agent's own API; a live process is not enough.
 func TestWatchdogIsFedOnlyWhileTheAPIResponds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const interval = 10 * time.Second
+		ctx, cancel := context.WithTimeout(t.Context(), 75*time.Second)
+		defer cancel()
+		began := time.Now()
+
+		// From the 15th to the 45th second, probes hang until they time out.
+		responds := func() bool {
+			hangs := time.Since(began) > 15*time.Second && time.Since(began) < 45*time.Second
+			if hangs {
+				time.Sleep(interval)
+			}
+			return !hangs
+		}
+		var fed []string
+		feedWatchdog(ctx, interval, responds, func(message string) { fed = append(fed, fmt.Sprint(time.Since(began), " ", message)) })
+
+		want := []string{"0s WATCHDOG=1", "10s WATCHDOG=1", "50s WATCHDOG=1", "1m0s WATCHDOG=1", "1m10s WATCHDOG=1"}
+		if !slices.Equal(fed, want) {
+			t.Errorf("the service manager received %q, want %q", fed, want)
+		}
+	})
+}
+
+func TestAgentWithoutAQuorumFeedsTheWatchdog(t *testing.T) {
 	m := newManager(t)
 	api := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { // alive, but without a quorum
 		w.Header().Set("Content-Type", "application/json")
@@ -220,15 +246,13 @@ func TestWatchdogIsFedOnlyWhileTheAPIResponds(t *testing.T) {
 	})
 	socket := filepath.Join(t.TempDir(), "s")
 	commandtest.SocketAt(t, socket, api)
-	vars := map[string]string{"NOTIFY_SOCKET": m.conn.LocalAddr().String(), "WATCHDOG_USEC": "30000"}
+	vars := map[string]string{"NOTIFY_SOCKET": m.conn.LocalAddr().String(), "WATCHDOG_USEC": "600000000"}
 	n, err := newNotifier(func(k string) (string, bool) { v, ok := vars[k]; return v, ok })
 	testkit.OK(t, err)
 	defer n.Close()
 	stop := n.startWatchdog(context.Background(), agent.Addrs{Socket: socket})
-	for range 3 {
-		if got := m.next(t); got != "WATCHDOG=1" {
-			t.Errorf("the service manager received %q, want WATCHDOG=1", got)
-		}
+	if got := m.next(t); got != "WATCHDOG=1" {
+		t.Errorf("the service manager received %q, want WATCHDOG=1", got)
 	}
 	stop()
 	if agentResponds(context.Background(), socket+".absent", time.Second) {

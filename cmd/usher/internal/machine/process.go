@@ -63,22 +63,29 @@ func (n *notifier) startWatchdog(ctx context.Context, a agent.Addrs) (stop func(
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		t := time.NewTicker(n.watchdog / 3)
-		defer t.Stop()
-		for {
-			if agentResponds(ctx, a.Socket, n.watchdog/3) {
-				n.send("WATCHDOG=1")
-			}
-			select {
-			case <-t.C:
-			case <-ctx.Done():
-				return
-			}
-		}
+		interval := n.watchdog / 3
+		feedWatchdog(ctx, interval, func() bool { return agentResponds(ctx, a.Socket, interval) }, n.send)
 	}()
 	return func() {
 		cancel()
 		<-done
+	}
+}
+
+// feedWatchdog sends a keep-alive notification at each interval in which responds returns true, until ctx ends.
+func feedWatchdog(ctx context.Context, interval time.Duration, responds func() bool, send func(string)) {
+	t := time.NewTicker(interval)
+	defer t.Stop()
+	for {
+		if responds() {
+			send("WATCHDOG=1")
+		}
+
+		select {
+		case <-t.C:
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 

@@ -17,9 +17,10 @@ type Warning struct {
 	Severity string        `json:"severity"` // critical or warning
 	Object   WarningObject `json:"object"`
 	Text     string        `json:"text"`
-	Reason   string        `json:"reason,omitempty"` // for task_failed: the cause alone, without the task's name and time
-	Next     string        `json:"next,omitempty"`   // what to do
-	Since    time.Time     `json:"since,omitzero"`   // when it began, if known
+	Reason   string        `json:"reason,omitempty"`  // for task_failed: the cause alone, without the task's name and time
+	Next     string        `json:"next,omitempty"`    // what to do
+	Actions  []Action      `json:"actions,omitempty"` // steps of Next, for the console's buttons
+	Since    time.Time     `json:"since,omitzero"`    // when it began, if known
 	// Event means that the warning reports a past event. It stays until it is acknowledged or a later attempt succeeds.
 	Event bool `json:"event,omitempty"`
 	// Acknowledged is set if an operator has acknowledged the warning since the event happened.
@@ -28,6 +29,13 @@ type Warning struct {
 
 	// Causes tells apart the problems that share this ID. It is empty if there is only one. Only agents use it.
 	Causes peer.Causes `json:"-"`
+}
+
+// Action is a step that advice suggests: either a command or a page of the manual.
+type Action struct {
+	Command string `json:"command,omitempty"` // without usher and its arguments, such as "node remove"
+	Name    string `json:"name,omitempty"`    // the object or setting that the command is about
+	Page    string `json:"page,omitempty"`    // such as docs/operate/runbook.md#new-users-are-refused
 }
 
 // StrandsFilesOn reports whether the warning is about files that only the node with this name has.

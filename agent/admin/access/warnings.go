@@ -189,14 +189,28 @@ const SettingAccess = "sign_in.access"
 
 // GrantAdvice returns advice for an application whose grants give no user access.
 func GrantAdvice(v fsm.View, a *fsm.Application) string {
-	if slices.ContainsFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application == fsm.ApplicationName(a) }) {
-		return "set user.source so that the door can identify users: see docs/serve/sign-in.md"
+	if len(grantsOf(v, fsm.ApplicationName(a))) > 0 {
+		return "set user.source so that the door can identify users: see " + signInPage
 	}
 	if a == nil {
 		return "give users access with usher grant add, or with usher setting set " + SettingAccess + " signed-in"
 	}
 	return fmt.Sprintf("give users access with usher grant add --application %s, or with usher application set %[1]s "+
 		"--setting %s=signed-in", a.Name, SettingAccess)
+}
+
+const signInPage = "docs/serve/sign-in.md"
+
+// grantActions returns the steps of GrantAdvice.
+func grantActions(v fsm.View, a *fsm.Application) []api.Action {
+	name := fsm.ApplicationName(a)
+	switch {
+	case len(grantsOf(v, name)) > 0:
+		return []api.Action{{Page: signInPage}}
+	case a == nil:
+		return []api.Action{{Command: "grant add"}, {Command: "setting set", Name: SettingAccess}}
+	}
+	return []api.Action{{Command: "grant add", Name: name}, {Command: "application set --setting", Name: name}}
 }
 
 // Warnings warns about applications that no user can access, grants without effect, and closed engines.
@@ -206,14 +220,16 @@ func Warnings(s overview.State) []api.Warning {
 	for _, l := range grant.Lockouts(s.View) {
 		name := fsm.ApplicationName(l.Application)
 		code, next := api.WarnNobodyGranted, GrantAdvice(s.View, l.Application)
+		actions := grantActions(s.View, l.Application)
 		if l.NoEngine {
+			actions = []api.Action{{Command: "application set", Name: name}}
 			code, next = api.WarnNoEngine, "usher engine list shows the engines' names; correct the pattern with usher application set "+
 				name+" --engines PATTERN"
 			if len(l.Application.EngineURLs) > 0 {
 				next = "select a node that has neither --engine none nor --engine-ignore-cluster: usher application set " + name + " --node NAME"
 			}
 		}
-		out = append(out, overview.NewWarning(code, object(name), l.Text, next))
+		out = append(out, overview.NewWarning(code, object(name), l.Text, next, actions...))
 	}
 	for _, a := range s.View.ApplicationsAndDefault() {
 		name := fsm.ApplicationName(a)
@@ -221,7 +237,8 @@ func Warnings(s overview.State) []api.Warning {
 			out = append(out, overview.NewWarning(api.WarnGrantsNoEffect, object(name), excerpt.List(reasons, 3, "; "),
 				"correct that, or remove the grants: usher grant list"))
 		} else if why := grant.PublicOnly(s.View, a); why != "" {
-			out = append(out, overview.NewWarning(api.WarnPublicOnly, object(name), why, publicOnlyAdvice(s.View, a)))
+			out = append(out, overview.NewWarning(api.WarnPublicOnly, object(name), why, publicOnlyAdvice(s.View, a),
+				api.Action{Command: "grant add", Name: name}))
 		}
 	}
 	for _, o := range grant.Overreaches(s.View) {
@@ -229,6 +246,7 @@ func Warnings(s overview.State) []api.Warning {
 	}
 	if why := ClosedEngines(s); why != "" {
 		out = append(out, overview.ClusterWarning(api.WarnEnginesClosed, ClosedAdvice, "%s", why)...)
+		out[len(out)-1].Actions = []api.Action{{Command: "setting unset", Name: fsm.SettingClosed}}
 	}
 	return out
 }

@@ -173,7 +173,8 @@ func Warnings(s overview.State) (out []api.Warning) {
 	for _, r := range s.View.Receivers() {
 		if p := r.Progress; p.Failure != "" && p.Failing.Add(failingAfter) <= s.Now {
 			out = append(out, overview.NewWarning(api.WarnReceiverFailing, api.WarningObject{Kind: "receiver", Name: r.Name},
-				"receiver "+r.Name+" cannot be notified: "+p.Failure, "fix the cause, then run usher warning test"))
+				"receiver "+r.Name+" cannot be notified: "+p.Failure, "fix the cause, then run usher warning test",
+				api.Action{Command: "warning test"}))
 		}
 	}
 	return out

@@ -135,17 +135,20 @@ func CertificateWarnings(s overview.State) []api.Warning {
 	for _, row := range p.Rows {
 		c, about := p.Describe(row, now), api.WarningObject{Kind: "certificate", Name: row.Name}
 		next := "replace it with usher cluster certificate add, or remove it"
+		actions := []api.Action{{Command: "cluster certificate", Name: "add"}}
 		if p.Orders(c.Name) {
-			next = "see docs/operate/runbook.md#a-door-certificate-cannot-be-obtained"
+			const page = "docs/operate/runbook.md#a-door-certificate-cannot-be-obtained"
+			next, actions = "see "+page, []api.Action{{Page: page}}
 		}
 		if c.Source == api.CertificateIsRoot {
-			next = "run usher ca rotate --doors, and give users the new root"
+			next, actions = "run usher ca rotate --doors, and give users the new root", nil
 			if n := doorcerts.ExposedTo(s.View, row); n != nil {
 				out = append(out, exposedWarning(row, n, next))
 			}
 		}
 		if c.Error != "" {
-			w := overview.NewWarning(api.WarnCertificateFailed, about, "cannot obtain a certificate for "+c.Name+": "+c.Error, next)
+			w := overview.NewWarning(api.WarnCertificateFailed, about,
+				"cannot obtain a certificate for "+c.Name+": "+c.Error, next, actions...)
 			// acme.directory also orders certificates for hosts that still use plain HTTP, whose users are not affected.
 			if row.Leaf.Until == 0 && slices.Contains(s.View.RedirectedHosts(), c.Name) {
 				w.Severity = api.SeverityCritical
@@ -154,7 +157,7 @@ func CertificateWarnings(s overview.State) []api.Warning {
 		}
 		if p.Expiring(row, now) {
 			w := overview.NewWarning(api.WarnCertificateEnds, about,
-				"the door certificate "+c.Name+" is valid only until "+c.Expires.Format(overview.TimeFormat), next)
+				"the door certificate "+c.Name+" is valid only until "+c.Expires.Format(overview.TimeFormat), next, actions...)
 			if now.After(c.Expires) {
 				w.Severity = api.SeverityCritical
 			}

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
 )
 
 // advisedCommand matches a command line in the API's advice. It captures the subject, the verb and the first argument, which may
@@ -17,18 +19,26 @@ var advisedPage = regexp.MustCompile(`\bdocs/[\w/-]+\.md(?:#[\w-]+)?`)
 // onlineManual is where the pages of the manual are published. The console's users usually cannot read the copy on the node.
 const onlineManual = "https://github.com/ushercluster/usher/blob/main/"
 
-// Advised returns buttons for the console's own forms that do the same as the commands in the API's advice, and for the page of the
-// manual that it cites.
+// Advised is actionButtons for errors and checks, whose advice is only a text. It links the commands and the page that the text quotes.
 func (v *request) Advised(advice string) []button {
-	var all []button
+	var actions []api.Action
 	for _, found := range advisedCommand.FindAllStringSubmatch(advice, -1) {
-		b := v.formFor(found[1]+" "+found[2]+found[4], found[3])
+		actions = append(actions, api.Action{Command: found[1] + " " + found[2] + found[4], Name: found[3]})
+	}
+	return v.actionButtons(append(actions, api.Action{Page: advisedPage.FindString(advice)}))
+}
+
+// actionButtons returns buttons for the console's own forms that do the same as the actions' commands, and for their pages of the manual.
+func (v *request) actionButtons(actions []api.Action) []button {
+	var all []button
+	for _, a := range actions {
+		b := v.formFor(a.Command, a.Name)
+		if a.Page != "" {
+			b = button{Name: v.T("Read the manual"), Href: onlineManual + a.Page, Page: true}
+		}
 		if b.Href != "" && !slices.ContainsFunc(all, func(other button) bool { return other.Href == b.Href }) {
 			all = append(all, b)
 		}
-	}
-	if page := advisedPage.FindString(advice); page != "" {
-		all = append(all, button{Name: v.T("Read the manual"), Href: onlineManual + page, Page: true})
 	}
 	return v.buttons(all...)
 }

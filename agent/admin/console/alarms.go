@@ -73,7 +73,7 @@ func (v *request) alarm(w api.Warning) alarm {
 		all = append(all, button{Name: v.T("Run again"), Href: at("tasks", w.Object.Name, "run"), Needs: "runner", Class: "main"})
 	}
 	a.Buttons = v.buttons(all...)
-	for _, b := range v.Advised(a.Step) {
+	for _, b := range v.actionButtons(w.Actions) {
 		if !slices.ContainsFunc(all, func(other button) bool { return other.Href == b.Href }) {
 			a.Buttons = append(a.Buttons, b)
 		}

@@ -148,6 +148,14 @@ func TestAdviceLinksToThePageOfTheManualThatItCites(t *testing.T) {
 	}
 }
 
+func TestWarningsButtonsFollowItsActionsAndNotItsText(t *testing.T) {
+	v := &request{Me: api.Whoami{Role: "admin"}, r: httptest.NewRequest(http.MethodGet, root, nil)}
+	w := api.Warning{Next: "do not run usher central move", Actions: []api.Action{{Command: "node remove", Name: "n2"}}}
+	if got := v.alarm(w).Buttons; len(got) != 1 || got[0].Href != at("nodes", "n2", "remove") {
+		t.Errorf("the buttons are %+v, want only the one that removes n2", got)
+	}
+}
+
 func TestAdviceLinksToTheFormsThatTheRoleAllows(t *testing.T) {
 	for advice, want := range map[string][]string{
 		"start it; if it is permanently lost: usher node remove n2.":  {"nodes/n2/remove"},

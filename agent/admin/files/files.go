@@ -483,7 +483,8 @@ func Warnings(s overview.State) []api.Warning {
 		about := api.WarningObject{Kind: "library", Name: l.Name}
 		if used := api.QuotaUsed(l.Bytes, l.Quota); used >= api.QuotaWarning {
 			w := overview.NewWarning(api.WarnLibraryQuota, about, fmt.Sprintf("library %s uses %d%% of its quota", l.Name, used),
-				"delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE")
+				"delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE",
+				api.Action{Command: "library set", Name: l.Name})
 			if used >= api.QuotaUrgent { // Writes to the library will soon fail.
 				w.Severity = api.SeverityCritical
 			}
@@ -541,7 +542,8 @@ func fileLimitWarnings(all []*fsm.Library) []api.Warning {
 		next = "delete the past versions of deleted files: usher library clean " + most.Name + " --older AGE"
 	}
 	w := overview.NewWarning(api.WarnLibraryQuota, api.WarningObject{Kind: "cluster"},
-		fmt.Sprintf("the libraries have %d of at most %d files, including %d deleted ones", rows, fsm.MaxFiles, deleted), next)
+		fmt.Sprintf("the libraries have %d of at most %d files, including %d deleted ones", rows, fsm.MaxFiles, deleted), next,
+		api.Action{Command: "library clean", Name: most.Name})
 	if used >= api.QuotaUrgent { // Every library will soon refuse new files.
 		w.Severity = api.SeverityCritical
 	}

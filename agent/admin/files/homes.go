@@ -28,7 +28,7 @@ func homesOf(v fsm.View, library uint64) (out []api.Home) {
 
 // scopeAdvice returns the command that sets session.scope to document for an application that needs it. That is an application whose
 // engine has one of the library's documents open on the document's home node. It returns "" if there is nothing to correct.
-func scopeAdvice(s overview.State, library uint64) string {
+func scopeAdvice(s overview.State, library uint64) (string, api.Action) {
 	applications := s.View.Owners()
 	for _, n := range s.View.Nodes() {
 		atHome := func(name string) bool {
@@ -40,13 +40,14 @@ func scopeAdvice(s overview.State, library uint64) string {
 			case fsm.SessionScope.In(v) == "document", fsm.PlacementStrategy.In(v) == "loaded-document",
 				!slices.ContainsFunc(e.Documents, atHome):
 			case a == nil:
-				return "run usher setting set session.scope document"
+				return "run usher setting set session.scope document", api.Action{Command: "setting set", Name: string(fsm.SessionScope)}
 			default:
-				return "run usher application set " + a.Name + " --setting session.scope=document"
+				return "run usher application set " + a.Name + " --setting session.scope=document",
+					api.Action{Command: "application set --setting", Name: a.Name}
 			}
 		}
 	}
-	return ""
+	return "", api.Action{}
 }
 
 // homeWarnings returns the warnings about a library in which only a document's home node may write the document's files. They report
@@ -56,10 +57,10 @@ func homeWarnings(s overview.State, l *fsm.Library) (out []api.Warning) {
 	if row == nil {
 		return nil
 	}
-	if fix := scopeAdvice(s, l.ID()); fix != "" {
+	if fix, action := scopeAdvice(s, l.ID()); fix != "" {
 		out = append(out, overview.NewWarning(api.WarnLibraryScope, about,
 			"the documents of library "+l.Name+
-				" have homes, but session.scope is browser, so users who open another one can lose their work", fix))
+				" have homes, but session.scope is browser, so users who open another one can lose their work", fix, action))
 	}
 	for _, t := range row.Takeovers {
 		if s.Now > t.At.Add(takeoverShown) {

@@ -81,7 +81,7 @@ func causeWarning(c rpc.Cause, self string) api.Warning {
 
 	// No node has a slash in its name, so this ID differs from those of the doors.
 	object := api.WarningObject{Kind: "cluster", Name: "cause/" + c.Causes[0]}
-	w := NewWarning(api.WarnNewUsersRefused, object, "new users are refused: "+c.Reason, newUsersAdvice)
+	w := ManualWarning(api.WarnNewUsersRefused, object, "new users are refused: "+c.Reason, newUsersPage)
 	w.Causes = c.Causes
 	return w
 }

@@ -22,7 +22,7 @@ func (s State) outageWarnings() (out []api.Warning) {
 	open := slices.DeleteFunc(s.View.Alerts(), func(a *fsm.Alert) bool { return a.Ended != 0 })
 	for _, o := range s.Local.Outages {
 		object := api.WarningObject{Kind: "application", Name: o.Application}
-		w := NewWarning(api.WarnApplicationUnavailable, object, o.Reason, newUsersAdvice)
+		w := ManualWarning(api.WarnApplicationUnavailable, object, o.Reason, newUsersPage)
 		w.Causes = o.Causes
 
 		// Once receivers have the warning, it must not end before the outage does.

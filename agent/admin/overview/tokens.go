@@ -33,12 +33,13 @@ func tokenWarnings(v fsm.View, now time.Time) (out []api.Warning) {
 		if use := v.TokenUse(t.ID); use == nil || now.Sub(use.At.Time()) > tokenInUse {
 			continue
 		}
-		verb, next := "expires", "usher token rotate "+t.ID
+		verb, next, action := "expires", "usher token rotate "+t.ID, "token rotate"
 		if left <= 0 {
-			verb, next = "expired", "create another token with this name, or run usher token revoke "+t.ID
+			verb, next, action = "expired", "create another token with this name, or run usher token revoke "+t.ID, "token revoke"
 		}
 		out = append(out, NewWarning(api.WarnTokenEnds, api.WarningObject{Kind: "token", Name: t.Name},
-			fmt.Sprintf("the token %s is in use, and %s %s", t.Name, verb, t.Expires.Time().UTC().Format(TimeFormat)), next))
+			fmt.Sprintf("the token %s is in use, and %s %s", t.Name, verb, t.Expires.Time().UTC().Format(TimeFormat)), next,
+			api.Action{Command: action, Name: t.ID}))
 	}
 	return out
 }

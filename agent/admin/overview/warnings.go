@@ -96,16 +96,16 @@ func callerWarnings(c *rest.Call) []api.Warning {
 	}
 	text := fmt.Sprintf("your token %s expires %s", c.Caller.Name, c.Caller.Expires.UTC().Format(TimeFormat))
 	return []api.Warning{NewWarning(api.WarnTokenEnds, api.WarningObject{Kind: "token", Name: c.Caller.Name}, text,
-		"usher token rotate "+c.Caller.ID)}
+		"usher token rotate "+c.Caller.ID, api.Action{Command: "token rotate", Name: c.Caller.ID})}
 }
 
 // critical lists the codes of warnings about conditions that lock users out, prevent all changes, or endanger data.
 var critical = []string{api.WarnNewUsersRefused, api.WarnNoState, api.WarnNoQuorum, api.WarnStatesDiffer, api.WarnNobodyGranted,
 	api.WarnNoEngine, api.WarnLibraryMissing, api.WarnBackupOverdue, api.WarnApplicationUnavailable}
 
-// NewWarning builds a warning and derives its ID and severity. next is the advice, and may be empty.
-func NewWarning(code string, about api.WarningObject, text, next string) api.Warning {
-	w := api.Warning{ID: code, Code: code, Severity: api.SeverityWarning, Object: about, Text: text, Next: next}
+// NewWarning builds a warning and derives its ID and severity. next is the advice, and may be empty. actions are its steps.
+func NewWarning(code string, about api.WarningObject, text, next string, actions ...api.Action) api.Warning {
+	w := api.Warning{ID: code, Code: code, Severity: api.SeverityWarning, Object: about, Text: text, Next: next, Actions: actions}
 	if about.Name != "" {
 		w.ID += "/" + about.Name
 	}
@@ -113,6 +113,11 @@ func NewWarning(code string, about api.WarningObject, text, next string) api.War
 		w.Severity = api.SeverityCritical
 	}
 	return w
+}
+
+// ManualWarning is NewWarning for a problem whose advice is a page of the manual.
+func ManualWarning(code string, about api.WarningObject, text, page string) api.Warning {
+	return NewWarning(code, about, text, "see "+page, api.Action{Page: page})
 }
 
 // collectWarnings returns the warnings about the cluster, most urgent first.
@@ -128,6 +133,7 @@ func (s State) collectWarnings() []api.Warning {
 	if fsm.ClusterHold.In(s.View) {
 		out = append(out, ClusterWarning(api.WarnClusterHeld, "unless this is a restore drill, run usher setting unset cluster.hold",
 			"the cluster is on hold: it notifies no receivers, orders no certificates and saves no backups")...)
+		out[len(out)-1].Actions = []api.Action{{Command: "setting unset", Name: string(fsm.ClusterHold)}}
 	}
 	for _, n := range s.View.CAWaits() {
 		if !s.Alive(n.ID) {
@@ -158,13 +164,14 @@ func (s State) LocalWarnings() (out []api.Warning) {
 	self := nodeObject(rest.RefOf(s.View, s.Self).Name)
 	for _, d := range s.Local.Differing {
 		name := rest.RefOf(s.View, d).Name
-		out = append(out, NewWarning(api.WarnStatesDiffer, api.WarningObject{Kind: "node", Name: self.Name + "/" + name},
+		out = append(out, ManualWarning(api.WarnStatesDiffer, api.WarningObject{Kind: "node", Name: self.Name + "/" + name},
 			fmt.Sprintf("the nodes %s and %s have different states, which should never happen", self.Name, name),
-			"see docs/operate/runbook.md#nodes-have-different-states"))
+			"docs/operate/runbook.md#nodes-have-different-states"))
 	}
 	if due := s.Local.BackupDue; !due.IsZero() {
 		w := NewWarning(api.WarnBackupOverdue, self, "node "+self.Name+" has not completed the backup that it began at "+
-			due.UTC().Format(TimeFormat), "check its snapshot directory, and usher node log "+self.Name+" --search snapshot")
+			due.UTC().Format(TimeFormat), "check its snapshot directory, and usher node log "+self.Name+" --search snapshot",
+			api.Action{Command: "node log", Name: self.Name})
 		w.Since = due
 		out = append(out, w)
 	}
@@ -227,7 +234,7 @@ func (s State) refusalAt(id peer.ID) (why string, causes peer.Causes) {
 	return load.Refuses, load.Causes
 }
 
-const newUsersAdvice = "see docs/operate/runbook.md#new-users-are-refused"
+const newUsersPage = "docs/operate/runbook.md#new-users-are-refused"
 
 // newUserWarnings returns one warning if all doors refuse new sessions for the same reason, and otherwise one for each refusing
 // door.
@@ -238,14 +245,14 @@ func (s State) newUserWarnings() []api.Warning {
 	}
 	first := all.Refused[0].Reason
 	if !all.Admitted && !slices.ContainsFunc(all.Refused, func(r api.Refusal) bool { return r.Reason != first }) {
-		out := ClusterWarning(api.WarnNewUsersRefused, newUsersAdvice, "new users are refused: %s", first)
-		out[0].Causes = s.Local.Shown
-		return out
+		w := ManualWarning(api.WarnNewUsersRefused, api.WarningObject{Kind: "cluster"}, "new users are refused: "+first, newUsersPage)
+		w.Causes = s.Local.Shown
+		return []api.Warning{w}
 	}
 	var out []api.Warning
 	for _, r := range all.Refused {
-		w := NewWarning(api.WarnNewUsersRefused, nodeObject(r.Node.Name),
-			fmt.Sprintf("new users are refused at the door of %s: %s", r.Node.Name, r.Reason), newUsersAdvice)
+		w := ManualWarning(api.WarnNewUsersRefused, nodeObject(r.Node.Name),
+			fmt.Sprintf("new users are refused at the door of %s: %s", r.Node.Name, r.Reason), newUsersPage)
 		_, w.Causes = s.refusalAt(r.Node.ID)
 		out = append(out, w)
 	}
@@ -274,11 +281,9 @@ func (s State) quorumWarnings() []api.Warning {
 	// Gossip notices failures later than Raft and still sees a majority, so the text omits the number of reachable voters, which
 	// would mislead.
 	case !s.Raft.Quorum && reachable > voters/2:
-		return append(out, ClusterWarning(api.WarnNoQuorum, s.noQuorumAdvice(reachable, voters),
-			"this node has no contact with a central node; settings, tasks and tokens cannot be changed")...)
+		return append(out, s.noQuorumWarning("this node has no contact with a central node", reachable, voters))
 	case !s.Raft.Quorum:
-		return append(out, ClusterWarning(api.WarnNoQuorum, s.noQuorumAdvice(reachable, voters),
-			"no quorum: %d of %d voters reachable; settings, tasks and tokens cannot be changed", reachable, voters)...)
+		return append(out, s.noQuorumWarning(fmt.Sprintf("no quorum: %d of %d voters reachable", reachable, voters), reachable, voters))
 	case reachable == voters/2+1 && reachable < voters:
 		return append(out, ClusterWarning(api.WarnQuorumAtRisk, "",
 			"%d of %d voters reachable: if one more fails, the cluster loses its quorum", reachable, voters)...)
@@ -293,7 +298,7 @@ func (s State) quorumWarnings() []api.Warning {
 	return out
 }
 
-func (s State) noQuorumAdvice(reachable, voters int) string {
+func (s State) noQuorumWarning(text string, reachable, voters int) api.Warning {
 	var slow []string
 	running := 0
 	for _, id := range s.Raft.Voters {
@@ -304,15 +309,17 @@ func (s State) noQuorumAdvice(reachable, voters int) string {
 			running++
 		}
 	}
+
+	w := NewWarning(api.WarnNoQuorum, api.WarningObject{Kind: "cluster"}, text+"; settings, tasks and tokens cannot be changed", "")
 	switch {
 	case len(slow) > 0 && running > voters/2:
-		return hint.SlowMachines(slow...)
+		w.Next, w.Actions = hint.SlowMachines(slow...), []api.Action{{Page: hint.SlowMachinesPage}}
 	case reachable > voters/2:
-		return "if this persists, run usher doctor on another node to check that it can reach this one"
+		w.Next = "if this persists, run usher doctor on another node to check that it can reach this one"
 	case reachable <= 1:
-		return "start the other voters; if their addresses have changed, restart this agent with --join and one of the new addresses"
+		w.Next = "start the other voters; if their addresses have changed, restart this agent with --join and one of the new addresses"
 	}
-	return ""
+	return w
 }
 
 // stalls reports whether a node is running but stalls, so that it may seem to be down.
@@ -323,6 +330,7 @@ func (s State) stalls(id peer.ID) bool {
 func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 	var out []api.Warning
 	for _, n := range nodes {
+		remove := api.Action{Command: "node remove", Name: n.Name}
 		switch unreachable := slices.Contains(s.unreachable, n.ID); {
 		// This explains why the node does not respond to heartbeats, so it comes before the cases that suspect the network.
 		case s.Peers.Of(n.ID).Status == peer.StatusAlive && s.Peers.Of(n.ID).Load.DiskHangs:
@@ -334,7 +342,8 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 				"check the disk of its data directory; its agent exits if a write takes two minutes"))
 		case s.stalls(n.ID):
 			out = append(out, NewWarning(api.WarnNodeSlow, nodeObject(n.Name),
-				"node "+n.Name+" is running, but its agent stalls repeatedly", hint.SlowMachines(n.Name)))
+				"node "+n.Name+" is running, but its agent stalls repeatedly", hint.SlowMachines(n.Name),
+				api.Action{Page: hint.SlowMachinesPage}))
 		// This node has a quorum, so the central node's heartbeats still arrive. The central node is therefore running, and the
 		// usual advice to remove it would be wrong.
 		case n.Central && s.Raft.Quorum && (unreachable || n.Status == peer.StatusFailed || n.Status == peer.StatusSuspect):
@@ -345,11 +354,11 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 			out = append(out, s.centralWarning(code, n, nodes))
 		case n.Status == peer.StatusFailed:
 			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name), "node "+n.Name+" has failed"+noStandbyText(n, nodes),
-				"start it; if it is permanently lost: usher node remove "+n.Name))
+				"start it; if it is permanently lost: usher node remove "+n.Name, remove))
 		case s.staysStopped(n):
 			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name),
 				"node "+n.Name+" was stopped and has not returned"+noStandbyText(n, nodes),
-				"start it; drain a node before a planned stop; if it is no longer needed: usher node remove "+n.Name))
+				"start it; drain a node before a planned stop; if it is no longer needed: usher node remove "+n.Name, remove))
 		case s.missesRestart(n):
 			out = append(out, NewWarning(api.WarnNodeFailed, nodeObject(n.Name),
 				"node "+n.Name+" has not returned from its planned restart",
@@ -401,7 +410,7 @@ func (s State) centralWarning(code string, central api.Node, nodes []api.Node) a
 	}
 	return NewWarning(code, nodeObject(central.Name),
 		"the central node "+central.Name+" is running, but does not respond at "+central.ClusterAddr,
-		"check its firewall and its address, or run usher central move on "+central.Name)
+		"check its firewall and its address, or run usher central move on "+central.Name, api.Action{Command: "central move"})
 }
 
 // restartTime is how long a stopped node may take to return. After the same time, a standby node replaces it.

@@ -86,36 +86,40 @@ func HTTPSWarnings(tlsPort int) func(overview.State) []api.Warning {
 	return func(s overview.State) (out []api.Warning) {
 		v := s.View
 		for _, a := range v.Applications() {
-			warn := func(code string, critical bool, text, next string) {
-				w := overview.NewWarning(code, api.WarningObject{Kind: "application", Name: a.Name}, text, next)
+			warn := func(code string, critical bool, text, next string, action api.Action) {
+				w := overview.NewWarning(code, api.WarningObject{Kind: "application", Name: a.Name}, text, next, action)
 				if critical {
 					w.Severity = api.SeverityCritical
 				}
 				out = append(out, w)
 			}
 			turnOn := "run usher application set " + a.Name + " --https"
+			edit := api.Action{Command: "application set", Name: a.Name}
+			useProvider := api.Action{Command: "provider use", Name: fsm.SignInProvider.In(v)}
 			switch lacks := tlsPort == 0 && projection.SignInLacksHTTPS(v, a); {
 			case lacks && projection.ServesSignInHost(v, a):
-				warn(api.WarnSignInUnreachable, true, "no one can open application "+a.Name+", which requires sign-in but has no HTTPS", turnOn)
+				warn(api.WarnSignInUnreachable, true, "no one can open application "+a.Name+", which requires sign-in but has no HTTPS",
+					turnOn, edit)
 			case lacks:
 				warn(api.WarnSignInUnreachable, false, "application "+a.Name+" requires sign-in, but no door serves it over HTTPS",
-					turnOn+"; if a proxy serves it, list that in "+string(fsm.DoorTrustedNetworks))
+					turnOn+"; if a proxy serves it, list that in "+string(fsm.DoorTrustedNetworks), edit)
 			case projection.SignsInAtAnotherPort(v, a, tlsPort):
 				warn(api.WarnSignInUnreachable, false, "users of application "+a.Name+" are sent to another port than the console's to sign in",
 					"run usher provider use "+fsm.SignInProvider.In(v)+" --url "+v.ConsoleOrigin(tlsPort)+
-						"; if that port is mapped to the console's, set door.public_port instead")
+						"; if that port is mapped to the console's, set door.public_port instead", useProvider)
 			case v.Published(a) && projection.SignsInAtConsole(v, a):
 				warn(api.WarnSignInUnreachable, false, "users of application "+a.Name+" cannot sign in through an edge, because "+
-					"sign_in.url is the console's host", "choose another host with usher provider use NAME --url https://HOST")
+					"sign_in.url is the console's host", "choose another host with usher provider use NAME --url https://HOST", useProvider)
 			}
 			if tlsPort == 0 && v.HTTPSPending(a) {
 				warn(api.WarnHTTPSPending, fsm.UserSource.In(v.For(a)) == fsm.SourceSignIn,
 					"application "+a.Name+" stays on plain HTTP until its hosts have certificates",
-					"usher cluster certificate list shows the orders; to give up, "+turnOn+"=false")
+					"usher cluster certificate list shows the orders; to give up, "+turnOn+"=false", edit)
 			}
 			if host := projection.PasswordHostOfApps(v, a); host != "" {
 				warn(api.WarnSignInShared, false, "users enter their passwords at "+host+", where the scripts of apps can read them",
-					"run usher console --host NAME, and then usher provider use "+fsm.SignInProvider.In(v)+" --url https://NAME")
+					"run usher console --host NAME, and then usher provider use "+fsm.SignInProvider.In(v)+" --url https://NAME",
+					useProvider)
 			}
 		}
 		return out

@@ -195,6 +195,7 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 			out = append(out, overview.ClusterWarning(api.WarnEnginesClosed, unclaimedAdvice,
 				"engine %s serves no one, because no application has claimed it, but its folder holds these apps: %s", fsm.AppsEngine,
 				excerpt.List(unclaimed, 10, ", "))...)
+			out[len(out)-1].Actions = []api.Action{{Command: "setting unset", Name: fsm.SettingClosed}}
 		}
 		slices.SortFunc(out, func(a, b api.Warning) int { return cmp.Compare(a.ID, b.ID) })
 		return out

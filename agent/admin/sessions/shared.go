@@ -67,7 +67,7 @@ func tiedWarning(v fsm.View, a *fsm.Application) *api.Warning {
 	return new(overview.NewWarning(api.WarnSingleRoute, api.WarningObject{Kind: "application", Name: a.Name},
 		fmt.Sprintf("only node %s forwards to %s, so application %s is out of service there if %[1]s stops", n.Name,
 			excerpt.List(remote, 3, ", "), a.Name),
-		"let all nodes forward: usher application set "+a.Name+" --node ''"))
+		"let all nodes forward: usher application set "+a.Name+" --node ''", api.Action{Command: "application set", Name: a.Name}))
 }
 
 // duplicateProblems points out the servers of an application that other applications have too. a may be nil.

@@ -34,8 +34,8 @@ func (a *Index) impossibleWarnings(s overview.State) (out []api.Warning) {
 	for _, t := range a.of(s.View) {
 		object := api.WarningObject{Kind: "task", Name: t.Name}
 		if t.broken != nil {
-			out = append(out, overview.NewWarning(api.WarnTaskImpossible, object,
-				"cannot schedule "+t.broken.Error(), "see docs/operate/runbook.md#a-schedule-cannot-be-read"))
+			out = append(out, overview.ManualWarning(api.WarnTaskImpossible, object,
+				"cannot schedule "+t.broken.Error(), "docs/operate/runbook.md#a-schedule-cannot-be-read"))
 			continue
 		}
 

@@ -180,7 +180,7 @@ func (p *Projection) Settings() *door.Settings {
 	return p.settings.Load()
 }
 
-// Opened is closed once the door has a directory and settings. See Config.AwaitBoot.
+// Opened is closed once the door has a directory and settings, from a state that has fsm.StartLevel. See Config.AwaitBoot.
 func (p *Projection) Opened() <-chan struct{} { return p.opened }
 
 // RunKeys reloads the keys that verify users' JWTs and watches the LDAP directory until ctx ends. Then it closes the connections to
@@ -274,8 +274,10 @@ func (p *Projection) refresh(v fsm.View) {
 	p.inputs.since = sinceHealthy(d.Engines, p.inputs.since, p.Now())
 	p.directory.Store(d)
 
-	// A node that replays history opens its door only when it reaches its own start: see Config.AwaitBoot.
-	if hasThisStart && !p.current.Swap(true) {
+	// A node that replays history opens its door only when it reaches its own start: see Config.AwaitBoot. Below fsm.StartLevel, other
+	// doors may follow rules that this one no longer knows.
+	mayOpen := hasThisStart && v.FeatureLevel() >= fsm.StartLevel
+	if mayOpen && !p.current.Swap(true) {
 		close(p.opened)
 	}
 }

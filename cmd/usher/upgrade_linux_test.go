@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -42,11 +43,11 @@ const (
 	levelWithSignIn = 9
 )
 
-// TestRollingUpgrade creates a cluster with each release and replaces its agents with this version one at a time, while users keep
-// working. One agent is also downgraded again. After each step, the command lines of both versions write and read, and all nodes
-// must have the same state.
+// TestRollingUpgrade creates a cluster with the newest release and replaces its agents with this version one at a time, while users
+// keep working. One agent is also downgraded again. After each step, the command lines of both versions write, read and run a task, and
+// all nodes must have the same state. The last step raises the feature level.
 func TestRollingUpgrade(t *testing.T) {
-	forEachRelease(t, func(ctx context.Context, u *upgradeCluster) {
+	withRelease(t, released.Latest().Name(), released.Latest(), func(ctx context.Context, u *upgradeCluster) {
 		users, level := u.users(ctx), u.release.Level
 		u.check(ctx, u.Agents[0], level)
 		for _, step := range []struct {
@@ -69,23 +70,223 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// TestDataDirectoriesOfEveryReleaseOpen stops all agents of a released cluster and starts this version on their data directories, so
-// that no running release can supply what this version fails to read. It also restores the release's backup.
+// TestDataDirectoriesOfEveryReleaseOpen starts this version on the data directories of each release, in the ways that operators do.
 func TestDataDirectoriesOfEveryReleaseOpen(t *testing.T) {
-	forEachRelease(t, func(ctx context.Context, u *upgradeCluster) {
-		u.restoresBackup(ctx)
-		u.readsRaftSnapshot(ctx)
-		u.restart(ctx, u.new, u.Agents...)
-		u.check(ctx, u.Agents[0], fsm.FeatureLevel)
-		if u.release.Level < fsm.FeatureLevel {
-			u.canGoBack(ctx)
-			return
-		}
+	for _, release := range released.All() {
+		t.Run(release.Name(), func(t *testing.T) {
+			withRelease(t, "together", release, upgradeKilledAgentsTogether)
+			withRelease(t, "one-by-one", release, upgradeOneByOne)
+			withRelease(t, "lost-node", release, upgradeWithoutOneNode)
+		})
+	}
+}
 
-		// The level has not risen, so the release must still open the data directories.
-		u.restart(ctx, u.old, u.Agents...)
-		u.check(ctx, u.Agents[0], fsm.FeatureLevel)
+// upgradeKilledAgentsTogether leaves no running release that could supply what this version fails to read. It also restores the
+// release's backup, and has a new node replay the history from the release's level on.
+func upgradeKilledAgentsTogether(ctx context.Context, u *upgradeCluster) {
+	u.restoresBackup(ctx)
+	u.readsRaftSnapshot(ctx)
+
+	for _, a := range u.Agents {
+		testkit.OK(u.t, a.Kill(ctx))
+	}
+	u.start(u.new, u.Agents...)
+	u.checkUpgraded(ctx)
+	u.canGoBack(ctx)
+
+	u.usher(ctx, u.new, u.Agents[0], "license", "apply", u.writeLicense("NUMBER_OF_CLUSTER_NODES;4\nNUMBER_OF_NAMED_USERS;100\n"), "--yes")
+	ports, err := cluster.FreePorts(ctx, 3)
+	testkit.OK(u.t, err)
+	joiner, err := cluster.NewAgent(cluster.Config{Binary: u.new, Dir: u.dir, Libraries: true, Flags: []string{"--documents", u.dir}},
+		"n4", "builtin", cluster.Place{Addr: ports[0], API: ports[1], Door: ports[2]})
+	testkit.OK(u.t, err)
+	joiner.Rejoin(u.JoinToken, u.Agents[0])
+	u.Agents = append(u.Agents, joiner)
+	testkit.OK(u.t, joiner.Start())
+	u.awaitServing(ctx, joiner)
+	if log, err := os.ReadFile(joiner.Log); err != nil || bytes.Contains(log, []byte("feature level")) {
+		u.t.Errorf("the new node logged %s (%v), want nothing about the levels in the history", log, err)
+	}
+}
+
+// upgradeOneByOne kills and replaces one agent after the other. The snapshot before the upgrade fails at first.
+func upgradeOneByOne(ctx context.Context, u *upgradeCluster) {
+	isGated := u.release.Level < fsm.StartLevel
+	snapshots := func(a *cluster.Agent) string { return filepath.Join(a.Data(), datadir.Snapshots) }
+
+	for i, a := range u.Agents {
+		testkit.OK(u.t, a.Kill(ctx))
+		testkit.OK(u.t, os.RemoveAll(snapshots(a)))
+		testkit.OK(u.t, os.WriteFile(snapshots(a), nil, 0o600))
+		u.start(u.new, a)
+
+		switch {
+		case !isGated:
+			u.awaitServing(ctx, a)
+		case i < len(u.Agents)-1:
+			u.awaitGated(ctx, a, []string{"waits for n2, n3;", "waits for n3;"}[i])
+			u.refuses(ctx, a, "these nodes run an old release", "node", "restart", "--all", "--yes")
+			u.awaitServing(ctx, u.Agents[2])
+		default:
+			u.awaitGated(ctx, a, "waits for the central node to save a snapshot")
+		}
+		testkit.OK(u.t, u.Alive(ctx, patience))
+	}
+
+	central, err := u.Leader(ctx)
+	testkit.OK(u.t, err)
+	u.awaitWarning(ctx, u.Agents[central], "can save a snapshot")
+	for _, a := range u.Agents {
+		testkit.OK(u.t, os.Remove(snapshots(a)))
+	}
+
+	// Another central node tries at once, whereas this one would pause first.
+	u.until(ctx, "another node leads", func(ctx context.Context) error {
+		_, err := u.Agents[central].Client.MoveCentral(ctx, u.Agents[(central+1)%3].Name)
+		return err
 	})
+	u.checkUpgraded(ctx)
+}
+
+// upgradeWithoutOneNode stops the cluster, and never starts n3 again. Below fsm.StartLevel, such a cluster serves no one until that
+// node is removed, although the release did.
+func upgradeWithoutOneNode(ctx context.Context, u *upgradeCluster) {
+	isGated := u.release.Level < fsm.StartLevel
+	first, second := u.Agents[0], u.Agents[1]
+	u.checkSameState(ctx) // Every node then has a cache.
+	for _, a := range u.Agents {
+		testkit.OK(u.t, a.Kill(ctx))
+	}
+
+	// Without a quorum, only the cache can tell the level.
+	systemd := listenAsSystemd(u.t, u.dir, first)
+	u.start(u.new, first)
+	if isGated {
+		u.awaitGated(ctx, first, "waits for n2, n3;")
+	} else {
+		u.awaitServing(ctx, first)
+	}
+
+	u.start(u.new, second)
+	if isGated {
+		u.awaitGated(ctx, first, "waits for n3;")
+		u.awaitGated(ctx, second, "waits for n3;")
+		u.refuses(ctx, first, "nothing can be changed until", "setting", "set", "door.show_node", "false")
+		u.refuses(ctx, first, "these nodes are down: n3", "node", "restart", "--all", "--yes")
+		systemd("READY=1")
+		systemd("WATCHDOG=1")
+	}
+
+	u.until(ctx, "n3 is removed", func(ctx context.Context) error {
+		removal, err := first.Usher(ctx, "node", "remove", "n3", "--yes")
+		if err == nil && removal.Status != command.ExitDone {
+			err = errors.New(removal.Err)
+		}
+		return err
+	})
+	u.Agents = u.Agents[:2]
+	u.checkUpgraded(ctx)
+}
+
+// listenAsSystemd receives the notifications of an agent from its next start on. await returns at the next one with the given prefix.
+func listenAsSystemd(t *testing.T, dir string, a *cluster.Agent) (await func(prefix string)) {
+	t.Helper()
+	socket := filepath.Join(dir, "notify")
+	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket})
+	testkit.OK(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	a.Env = append(a.Env, "NOTIFY_SOCKET="+socket, "WATCHDOG_USEC=15000000")
+
+	return func(prefix string) {
+		t.Helper()
+		testkit.OK(t, conn.SetReadDeadline(time.Now().Add(patience)))
+		for b := make([]byte, 1024); ; {
+			n, err := conn.Read(b)
+			if err != nil {
+				t.Fatalf("waiting for the notification %s: %v", prefix, err)
+			}
+			if strings.HasPrefix(string(b[:n]), prefix) {
+				return
+			}
+		}
+	}
+}
+
+// checkUpgraded checks, with this version's command only, that the cluster reaches the newest level, has its records, and serves.
+func (u *upgradeCluster) checkUpgraded(ctx context.Context) {
+	u.t.Helper()
+	upgraded := *u
+	upgraded.old = u.new
+	for _, a := range u.Agents {
+		u.awaitServing(ctx, a)
+	}
+	u.awaitHealthy(ctx)
+	upgraded.check(ctx, u.Agents[0], fsm.FeatureLevel)
+
+	for _, a := range u.Agents {
+		if out := u.usher(ctx, u.new, a, "setting", "get", "door.show_node"); !strings.Contains(out, "true") {
+			u.t.Errorf("door.show_node on %s is %q, want true", a.Name, out)
+		}
+		if s, err := a.Client.Status(ctx); err != nil || strings.Contains(fmt.Sprint(s.Warnings), "serves no users") {
+			u.t.Errorf("%s has the warnings %q (%v), want none about the feature level", a.Name, s.Warnings, err)
+		}
+	}
+}
+
+// awaitServing waits until a user gets a document through an agent's door.
+func (u *upgradeCluster) awaitServing(ctx context.Context, a *cluster.Agent) {
+	u.t.Helper()
+	u.until(ctx, a.Name+" serves", func(ctx context.Context) error {
+		_, err := (&visitor{name: "leaver", doors: []string{a.Door}}).visit(ctx)
+		return err
+	})
+}
+
+// awaitGated waits until an agent's status says what it waits for. Its log must say the same, and its door must refuse users.
+func (u *upgradeCluster) awaitGated(ctx context.Context, a *cluster.Agent, want string) {
+	u.t.Helper()
+	u.awaitWarning(ctx, a, want)
+	if log, err := os.ReadFile(a.Log); err != nil || !bytes.Contains(log, []byte(want)) {
+		u.t.Errorf("%s logged %s (%v), want %q", a.Name, a.Words(), err, want)
+	}
+	if node, err := (&visitor{name: "leaver", doors: []string{a.Door}}).visit(ctx); err == nil {
+		u.t.Errorf("the door of %s led a user to %q, want a refusal below level %d", a.Name, node, fsm.StartLevel)
+	}
+}
+
+// awaitWarning waits until usher status prints a text on an agent's machine.
+func (u *upgradeCluster) awaitWarning(ctx context.Context, a *cluster.Agent, want string) {
+	u.t.Helper()
+	u.until(ctx, "usher status on "+a.Name+" says "+want, func(ctx context.Context) error {
+		status, err := a.Usher(ctx, "status")
+		if err == nil && !strings.Contains(status.Out, want) {
+			err = errors.New(status.Out + status.Err)
+		}
+		return err
+	})
+}
+
+// refuses waits until a command on an agent's machine fails with a text. It may fail for want of a quorum before, but never succeed.
+func (u *upgradeCluster) refuses(ctx context.Context, a *cluster.Agent, want string, args ...string) {
+	u.t.Helper()
+	u.until(ctx, "usher "+strings.Join(args, " ")+" says "+want, func(ctx context.Context) error {
+		answer, err := a.Usher(ctx, args...)
+		if err == nil && answer.Status == command.ExitDone {
+			u.t.Fatalf("%s succeeded, want %q", answer.Line, want)
+		}
+		if err == nil && !strings.Contains(answer.Err, want) {
+			err = errors.New(answer.Err)
+		}
+		return err
+	})
+}
+
+// writeLicense returns the path of a license with the given terms.
+func (u *upgradeCluster) writeLicense(terms string) string {
+	u.t.Helper()
+	path := filepath.Join(u.dir, "license")
+	testkit.OK(u.t, os.WriteFile(path, []byte("made for a test\n"+terms), 0o600))
+	return path
 }
 
 // canGoBack checks that the released binary can restore the snapshot that this version saved before it raised the feature level.
@@ -102,23 +303,21 @@ func (u *upgradeCluster) canGoBack(ctx context.Context) {
 		"--data-dir", filepath.Join(u.dir, "back"), "--advertise", "127.0.0.1")
 }
 
-// forEachRelease runs test in one subtest per release, with a cluster of three released agents that holds some data.
-func forEachRelease(t *testing.T, test func(context.Context, *upgradeCluster)) {
+// withRelease runs test as a subtest, with a cluster of three released agents that holds some data.
+func withRelease(t *testing.T, name string, release released.Release, test func(context.Context, *upgradeCluster)) {
 	testtier.E2E(t, "it builds the releases from the Git history and runs agents as processes")
 	t.Setenv(stubEnv, "real")
-	for _, release := range released.All() {
-		t.Run(release.Name(), func(t *testing.T) {
-			ctx := t.Context()
-			if end, ok := t.Deadline(); ok { // leave time to stop the agents before go test ends this process
-				var cancel context.CancelFunc
-				ctx, cancel = context.WithDeadline(ctx, end.Add(-30*time.Second))
-				defer cancel()
-			}
-			u := openUpgradeCluster(ctx, t, release)
-			u.fill(ctx)
-			test(ctx, u)
-		})
-	}
+	t.Run(name, func(t *testing.T) {
+		ctx := t.Context()
+		if end, ok := t.Deadline(); ok { // leave time to stop the agents before go test ends this process
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithDeadline(ctx, end.Add(-30*time.Second))
+			defer cancel()
+		}
+		u := openUpgradeCluster(ctx, t, release)
+		u.fill(ctx)
+		test(ctx, u)
+	})
 }
 
 // upgradeCluster is a cluster whose agents run a release or this version.
@@ -174,11 +373,16 @@ func (u *upgradeCluster) restart(ctx context.Context, binary string, agents ...*
 	for _, a := range agents {
 		testkit.OK(u.t, a.Stop(ctx))
 	}
+	u.start(binary, agents...)
+	u.awaitHealthy(ctx)
+}
+
+func (u *upgradeCluster) start(binary string, agents ...*cluster.Agent) {
+	u.t.Helper()
 	for _, a := range agents {
 		a.Become(binary)
 		testkit.OK(u.t, a.Start())
 	}
-	u.awaitHealthy(ctx)
 }
 
 func (u *upgradeCluster) until(ctx context.Context, what string, is func(context.Context) error) {
@@ -279,7 +483,7 @@ func (u *upgradeCluster) check(ctx context.Context, leads *cluster.Agent, level 
 	})
 	for i, a := range u.Agents {
 		u.writes++
-		value, next, writer, reader := fmt.Sprintf("%dm", 100+u.writes), u.Agents[(i+1)%3], u.old, u.new
+		value, next, writer, reader := fmt.Sprintf("%dm", 100+u.writes), u.Agents[(i+1)%len(u.Agents)], u.old, u.new
 		if u.writes%2 == 0 {
 			writer, reader = reader, writer
 		}
@@ -291,7 +495,7 @@ func (u *upgradeCluster) check(ctx context.Context, leads *cluster.Agent, level 
 			u.t.Errorf("set %s through %s, and read %s through %s; want the same value", value, a.Name, got.Value, next.Name)
 		}
 	}
-	u.change(ctx, u.Agents[u.writes%3])
+	u.change(ctx, u.Agents[u.writes%len(u.Agents)])
 	u.usher(ctx, u.old, leads, "task", "run", "load", "--wait")
 	u.usher(ctx, u.new, leads, "task", "run", "load", "--wait")
 	u.checkRecords(ctx, leads, records())
@@ -308,9 +512,7 @@ func (u *upgradeCluster) check(ctx context.Context, leads *cluster.Agent, level 
 // change writes rules, tasks, the license, grants and files, alternating between the released binary and this version's.
 func (u *upgradeCluster) change(ctx context.Context, a *cluster.Agent) {
 	u.t.Helper()
-	license := filepath.Join(u.dir, "license")
-	testkit.OK(u.t, os.WriteFile(license,
-		fmt.Appendf(nil, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;%d\n", 100+u.writes), 0o600))
+	license := u.writeLicense(fmt.Sprintf("NUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;%d\n", 100+u.writes))
 	binary, step := []string{u.old, u.new}[u.writes/3%2], fmt.Sprint("step-", u.writes)
 	u.usher(ctx, binary, a, "rule", "add", step, "--resource", step, "--condition", "true")
 	u.usher(ctx, binary, a, "task", "add", step, "--document", "sales", "--cron", "0 2 * * *")
@@ -414,8 +616,7 @@ func (u *upgradeCluster) restoresBackup(ctx context.Context) {
 	u.t.Helper()
 
 	// The restore ends every session, so it must start the quarantine of a seat that was released during one.
-	license := filepath.Join(u.dir, "license")
-	testkit.OK(u.t, os.WriteFile(license, []byte("made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5;;\n"), 0o600))
+	license := u.writeLicense("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5;;\n")
 	u.usher(ctx, u.old, u.Agents[0], "license", "apply", license, "--yes")
 	u.usher(ctx, u.old, u.Agents[0], "license", "assign", "leaver")
 	_, err := (&visitor{name: "leaver", doors: []string{u.Agents[0].Door}}).visit(ctx)

@@ -61,7 +61,7 @@ func clusterRoutes() []rest.Route {
 		rest.WriteRoute(http.MethodPost, "/v1/cluster/rename", fsm.KindRenameCluster, "Rename the cluster", renameCluster),
 		rest.ShowRoute("/v1/central", fsm.RoleViewer, "Show the central node", showCentral, rest.WithFallback),
 		rest.ActionRoute(http.MethodPost, "/v1/central/move", fsm.RoleOperator, "Make another voter the central node",
-			moveCentral, rest.WithOptionalBody),
+			moveCentral, rest.WithOptionalBody, rest.WithAnyLevel),
 	}
 }
 

@@ -31,7 +31,7 @@ func (h *handlers) nodeRoutes() []rest.Route {
 			"Put a node on standby: it gets no sessions until it is activated", h.standbyNode, rest.WithScope, rest.WithCondition,
 			rest.WithOptionalBody),
 		rest.WriteRoute(http.MethodDelete, "/v1/nodes/{id}", fsm.KindRemoveNode, "Remove a node from the cluster permanently", removeNode,
-			rest.WithQuery("force", "remove the node even if the remaining voters have no quorum, or no other node has its files")),
+			rest.WithQuery("force", "remove the node even if the remaining voters have no quorum, or no other node has its files"), rest.WithAnyLevel),
 		rest.FindRoute("/v1/engines", fsm.RoleViewer, "List the engines of all nodes",
 			h.listEngines, rest.WithFallback, rest.WithFind("name", "node", "health", "sessions"),
 			rest.WithQuery("application", "list only the engines of this application"),

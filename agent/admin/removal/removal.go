@@ -33,7 +33,7 @@ type Files interface {
 func (k Checker) Routes() []rest.Route {
 	return []rest.Route{
 		rest.ActionRoute(http.MethodPost, "/v1/nodes/{id}/removal", fsm.RoleOperator,
-			"Preview what the cluster would lose if a node were removed, or got other tags", k.preview, rest.WithOptionalBody),
+			"Preview what the cluster would lose if a node were removed, or got other tags", k.preview, rest.WithOptionalBody, rest.WithAnyLevel),
 		rest.InternalRoute(http.MethodPost, solePath, "Count the files of this node's replica that other nodes lack", k.serveSole),
 	}
 }

@@ -20,6 +20,7 @@ type Route struct {
 	Status int      // HTTP status on success
 
 	Fallback    bool        // without a quorum, the read falls back to stale data
+	anyLevel    bool        // it is served below fsm.StartLevel, although it is no GET
 	conditional bool        // takes If-Match and If-None-Match
 	optional    bool        // the body may be left out
 	maxBody     int64       // size limit of the body; 0 means MaxBody
@@ -68,6 +69,9 @@ type Option func(*Route)
 
 // WithFallback lets a read return stale data if there is no quorum.
 func WithFallback(r *Route) { r.Fallback = true }
+
+// WithAnyLevel keeps a route available below fsm.StartLevel, because an operator may need it to let the level rise.
+func WithAnyLevel(r *Route) { r.anyLevel = true }
 
 // WithCondition lets a route accept If-Match and If-None-Match.
 func WithCondition(r *Route) { r.conditional = true }

@@ -268,7 +268,27 @@ func (c *Call) admit() error {
 	if err := c.checkQuery(); err != nil {
 		return err
 	}
+	if err := c.checkStartLevel(); err != nil {
+		return err
+	}
 	return c.checkCondition()
+}
+
+// checkStartLevel refuses changes while the cluster is below fsm.StartLevel, because other nodes may not understand them.
+func (c *Call) checkStartLevel() error {
+	isLow := func(v fsm.View) bool { return v.Cluster() != nil && v.FeatureLevel() < fsm.StartLevel }
+	if c.Route.Method == http.MethodGet || c.Route.anyLevel || !isLow(c.s.cfg.Backend.View()) {
+		return nil
+	}
+
+	// This node may only be replaying the cluster's history.
+	v, err := c.s.cfg.Backend.Read(c.BoundedContext())
+	if err != nil || !isLow(v) {
+		return err
+	}
+	return NewProblem(http.StatusConflict, api.CodeConflict,
+		fmt.Sprintf("nothing can be changed until the feature level has risen from %d to %d", v.FeatureLevel(), fsm.StartLevel),
+		"usher status says what the cluster waits for")
 }
 
 // stopKey is the context key of the channel that is closed when the listener begins to stop.

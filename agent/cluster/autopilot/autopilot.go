@@ -118,10 +118,17 @@ func (a *Autopilot) takeStep(ctx context.Context) error {
 	if view.Cluster() == nil {
 		return nil
 	}
-	for _, step := range []func(context.Context, fsm.View) (bool, error){
-		a.yieldIfUnreachable, a.fillFromStandby, a.dropRemoved, a.addMembers, a.moveVoters, a.copyDataKeys, a.raiseLevel, a.rotatePassKeys,
-		a.rotateCookieKeys, a.replaceDataKey, a.keepAssertionKeys, a.replaceCA, a.mergeSeats, a.sweepFiles, a.expireFiles, a.addLogLibrary,
-	} {
+
+	// Raising the level may need all that comes before it, because it needs a quorum and the report of every node.
+	steps := []func(context.Context, fsm.View) (bool, error){
+		a.yieldIfUnreachable, a.fillFromStandby, a.dropRemoved, a.addMembers, a.moveVoters, a.copyDataKeys, a.raiseLevel,
+	}
+	if view.FeatureLevel() >= fsm.StartLevel {
+		steps = append(steps, a.rotatePassKeys, a.rotateCookieKeys, a.replaceDataKey, a.keepAssertionKeys, a.replaceCA, a.mergeSeats,
+			a.sweepFiles, a.expireFiles, a.addLogLibrary)
+	}
+
+	for _, step := range steps {
 		if done, err := step(ctx, view); done || err != nil {
 			return err
 		}

@@ -20,7 +20,7 @@ type Release struct {
 	Level  uint32 // the newest feature level that it supports
 }
 
-// All returns the releases, newest first. Users must be able to upgrade from each of them, one node at a time.
+// All returns the releases, newest first. What users have stored with any of them must open in this version.
 func All() []Release {
 	return []Release{
 		{Commit: "a87ab654a7465cea6d6555f30345f43fbc776c5f", Level: 15},

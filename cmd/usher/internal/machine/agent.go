@@ -285,8 +285,8 @@ func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOp
 		case <-readyDeadline:
 			if ready != nil {
 				// Report readiness even without a quorum: the door serves from the node's saved state, and if the service manager
-				// killed the agent now, the cluster could not form.
-				n.send("READY=1\nSTATUS=waiting for a quorum")
+				// killed the agent now, the cluster could not form. Nor could it rise to fsm.StartLevel.
+				n.send("READY=1\nSTATUS=waiting for a quorum or an upgrade")
 			}
 		case sig := <-p.Signals:
 			if stopDeadline != nil && time.Since(signaledAt) < repeatedSignalWindow {

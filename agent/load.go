@@ -114,9 +114,6 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 			e.CertificateEnds = max(st.CertificateEnds.Unix(), 0)
 			if e.NoReload = st.NoReload; st.Health != peer.Dead {
 				e.ListHash = st.Listing.Hash
-				if v.FeatureLevel() < engine.LevelDiscards {
-					e.ListHash = st.Listing.BaseHash
-				}
 			}
 			if keys := st.Report.Keys(peer.MaxDocuments); keys != nil {
 				e.Documents = keys

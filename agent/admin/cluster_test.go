@@ -14,7 +14,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
@@ -228,57 +227,6 @@ func testDebugPagesAreOnlyForLocalAdmins(t *testing.T) {
 			t.Errorf("GET /v1/debug/config on loopback = %d %s, want %d", got.status, got.body, want)
 		}
 	}
-}
-
-func newClusterAtLevel9(t *testing.T) *testCluster {
-	t.Helper()
-	r := newTestCluster(t)
-	seeded := r.tr.FSM.View()
-	first := *seeded.Node(n1)
-	first.FeatureLevel = 9
-	r.tr.FSM = fsm.New(fsm.Options{})
-	admin := *seeded.Token(statetest.TokenID(r.tok.Admin))
-	r.tr.Must(t, &fsm.InitCluster{UUID: "u", Name: "c", Root: []byte("ca"), Node: first, Token: admin, DataKey: fsm.DataKey{ID: 1}})
-	return r
-}
-
-// A node of a release with feature level 9 cannot decode a transaction, and would halt on one.
-func TestApplyingAClusterFileIsRefusedAtFeatureLevel9(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newClusterAtLevel9(t)
-		c, before := r.client(n1, r.tok.Admin), r.tr.FSM.View().Revision()
-		if _, err := c.ExportCluster(t.Context()); err != nil {
-			t.Error(err)
-		}
-		_, err := c.ApplyCluster(t.Context(), api.ClusterApply{File: []byte("settings: {log.level: warn}")})
-		after := r.tr.FSM.View().Revision()
-		if err == nil || !strings.Contains(err.Error(), "cannot apply a cluster file") || after != before {
-			t.Errorf("ApplyCluster = %v after %d commands, want a refusal and no command", err, after-before)
-		}
-	})
-}
-
-// At feature level 9, the command that replaces the CA does not revoke join tokens, so the API has to.
-func TestCARotationRevokesJoinTokensAtFeatureLevel9(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newClusterAtLevel9(t)
-		c := r.client(n1, r.tok.Admin)
-		if _, err := c.CreateJoinToken(t.Context(), api.JoinTokenSpec{}); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := c.RotateCA(t.Context(), api.Idempotent("rotate")); err != nil {
-			t.Fatal(err)
-		}
-		v := r.tr.FSM.View()
-		if level := v.Cluster().FeatureLevel; level != 9 || v.Authority().Phase != fsm.CAAsked {
-			t.Fatalf("after RotateCA the level is %d and the phase %s, want 9 and %s", level, v.Authority().Phase, fsm.CAAsked)
-		}
-		for _, token := range v.JoinTokens() {
-			if token.Revoked == 0 {
-				t.Errorf("join token %s is valid after RotateCA, want it revoked", token.ID)
-			}
-		}
-	})
 }
 
 func TestSchedulerPauseIsNeitherExportedNorImported(t *testing.T) {

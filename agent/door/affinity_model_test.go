@@ -33,7 +33,7 @@ const (
 	keyHeader    = "Mcp-Session-Id"
 )
 
-// affinityBubble runs f with n doors at feature level 12 that keep their traces on disk. An engine's response names the engine and
+// affinityBubble runs f with n doors that keep their traces on disk. An engine's response names the engine and
 // the session, and issues a key if the path is /init/KEY.
 func affinityBubble(t *testing.T, n int, f func(s *testCluster)) {
 	t.Helper()
@@ -42,7 +42,7 @@ func affinityBubble(t *testing.T, n int, f func(s *testCluster)) {
 		c.Traces.Path = filepath.Join(dir, nd.name)
 		c.Rand = &seqReader{n: 2*nd.ip[len(nd.ip)-1] + 1, c: uint64(time.Now().UnixNano())} // a restarted door must not repeat its IDs
 	}, func(s *testCluster) {
-		s.level.Store(12)
+		s.keepsWork.Store(true)
 		s.byHeader()
 		s.change(func(c *Settings) {
 			c.Session.IdleTimeout, c.Session.MaxLife, c.Session.Affinity = testIdle, testMaxLife, testAffinity
@@ -195,13 +195,13 @@ func TestUsersReachTheirWork(t *testing.T) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			affinityBubble(t, 4, func(s *testCluster) {
 				m := &affinityModel{testCluster: s, rng: rand.New(rand.NewPCG(uint64(seed), 78)), holders: map[string]string{}}
-				m.run(seed%4 == 3)
+				m.run()
 			})
 		})
 	}
 }
 
-func (m *affinityModel) run(upgrade bool) {
+func (m *affinityModel) run() {
 	for i := range 3 {
 		n := fmt.Sprint(i)
 		m.clients = append(m.clients,
@@ -209,12 +209,6 @@ func (m *affinityModel) run(upgrade bool) {
 			&modelClient{visitor: visitor{name: "user" + n, user: "user" + n}},
 			&modelClient{visitor: visitor{name: "key" + n, key: "key" + n, program: true}},
 			&modelClient{visitor: visitor{name: "issued" + n, program: true}, issued: true})
-	}
-	if upgrade { // these sessions open before the level rises
-		m.level.Store(11)
-		time.Sleep(2 * time.Second)
-		m.visitAll(m.nodes, func(c *modelClient) bool { return !c.issued && !strings.HasPrefix(c.name, "browser") })
-		m.level.Store(12)
 	}
 	steps := []func(){
 		m.wait, m.wait, m.wait, m.restartBrowsers, m.changeDevice, m.restartAgent, m.restartAgent, m.toggleDrain, m.toggleDrain,
@@ -358,7 +352,7 @@ func (m *affinityModel) restartBrowsers() {
 		if !c.program && m.some(c) {
 			m.note("%s restarts", c.name)
 			c.restartBrowser()
-			c.reopens, c.newDevice = true, len(c.jar) == 0 // a session from before the upgrade has left no lasting cookie
+			c.reopens, c.newDevice = true, false
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -118,7 +117,6 @@ func TestReturningUserGetsFormerEngineOnlyIfItMayServeThem(t *testing.T) {
 
 		"idle without affinity":    {steps{affinity(0), expire}, false},
 		"after the affinity time":  {steps{func(*testCluster, *node, *visitor) { time.Sleep(testAffinity) }}, false},
-		"below level 12":           {steps{expire, func(s *testCluster, _ *node, _ *visitor) { s.level.Store(11) }}, false},
 		"on an unhealthy engine":   {steps{expire, func(_ *testCluster, nd *node, _ *visitor) { nd.engine.setHealth(peer.Unhealthy) }}, false},
 		"while the engine is dead": {steps{expire, kill, restart}, false},
 		"on a drained node whose agent has restarted": {steps{expire, func(s *testCluster, nd *node, _ *visitor) {
@@ -306,7 +304,6 @@ func TestSessionsWaitForAStoppedAgentOnlyIfItsEngineKeepsTheirWork(t *testing.T)
 		"drained engine":        {func(d *peers.Directory, nd *node) { d.Draining = only(nd) }, testHold, false},
 		"drained node":          {setNode(func(n *peers.NodeInfo) { n.State = peer.StateDraining }), testHold, false},
 		"removed node":          {func(d *peers.Directory, nd *node) { delete(d.Nodes, nd.id) }, testHold, false},
-		"level 11":              {func(d *peers.Directory, _ *node) { d.FeatureLevel = 11 }, testHold, false},
 	} {
 		for _, crash := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", crash=", crash), func(t *testing.T) {
@@ -421,29 +418,6 @@ func TestNewKeysArePlacedByLoadAndOnOneEngine(t *testing.T) {
 			}
 			if running.Wait(); got[0].status != http.StatusOK || got[0].engine == s.nodes[1].name || got[1] != got[0] || got[2] != got[0] {
 				t.Errorf("key %d got %v, want one session that avoids the crowded %s", i, got, s.nodes[1].name)
-			}
-		}
-	})
-}
-
-func TestKeysAreHashedForOneIdleTimeoutAfterTheUpgrade(t *testing.T) {
-	affinityBubble(t, 3, func(s *testCluster) {
-		s.level.Store(11)
-		before := map[string]string{}
-		for i := range 12 {
-			key := fmt.Sprint(i)
-			before[key] = (&visitor{key: key, program: true}).get(s, s.nodes[0]).engine
-		}
-		for _, nd := range s.nodes { // the older version has kept no traces
-			s.stopAgent(nd, false)
-			_ = os.Remove(nd.door.cfg.Traces.Path) // a node may have had no session
-			s.startAgent(nd)
-		}
-		time.Sleep(2 * time.Second)
-		s.level.Store(12)
-		for key, want := range before {
-			if got := (&visitor{key: key, program: true}).get(s, s.nodes[0]); got.engine != want {
-				t.Errorf("key %s got %v after the upgrade, want %s", key, got, want)
 			}
 		}
 	})

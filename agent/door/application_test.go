@@ -276,7 +276,7 @@ func TestOneHTTP2ConnectionServesSeveralApplications(t *testing.T) {
 			testkit.OK(t, err)
 			_, _ = io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()
-			if set := resp.Cookies(); cookies[host] == nil && len(set) == 2 && set[0].Name == hostPrefix+name {
+			if set := resp.Cookies(); cookies[host] == nil && len(set) == 3 && set[0].Name == hostPrefix+name {
 				cookies[host] = &http.Cookie{Name: set[0].Name, Value: set[0].Value}
 			} else if len(set) > 0 || resp.StatusCode != http.StatusOK || resp.ProtoMajor != 2 {
 				t.Errorf("GET of %s = %s %s with cookies %v, want 200 over HTTP/2 and cookies only the first time",

@@ -139,7 +139,7 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	}
 	t, ok := d.sessionOf(r, set.sessionCookie())
 	// The fast path sets no cookies. One must be set if there is none, if it is another user's, or if it does not name the user yet.
-	if user := cookie.UserOf(r.user); !ok || t.Excludes(user) || d.sealer.Lacks(t, user) {
+	if user := cookie.UserOf(r.user); !ok || t.Excludes(user) || t.Lacks(user) {
 		return balancer.Binding{}, false
 	}
 	if d.peers.Route(d.cfg.Directory(), t.Engine) != t.Engine { // The cookie must get the new route.

@@ -37,6 +37,8 @@ import (
 
 // testCluster is an in-memory cluster of doors, each with one engine. It runs in a synctest bubble, so time is fake.
 type testCluster struct {
+	keepsWork atomic.Bool // the engines outlive their agents; otherwise they count as built-in ones
+
 	drainWaits atomic.Bool // the result of Config.DrainAdmits
 
 	t     *testing.T
@@ -64,9 +66,8 @@ type testCluster struct {
 	registry     *prometheus.Registry // the metrics of the first node
 	tick         chan struct{}
 	wait         sync.WaitGroup
-	http2        bool          // browsers use HTTP/2; see TestOverHTTP2
-	trunks       bool          // doors use trunks whenever possible; see TestOverTrunks
-	level        atomic.Uint32 // the cluster's feature level
+	http2        bool // browsers use HTTP/2; see TestOverHTTP2
+	trunks       bool // doors use trunks whenever possible; see TestOverTrunks
 
 	configure     func(*node, *Config)
 	editDirectory func(*peers.Directory) // if set, it changes each directory; guarded by mu
@@ -118,7 +119,7 @@ func bubbleWith(t *testing.T, n int, configure func(*node, *Config), f func(s *t
 
 func newTestCluster(t *testing.T, n int, configure func(*node, *Config)) *testCluster {
 	s := &testCluster{
-		t: t, net: memnet.New(), settings: DefaultSettings(), keys: []Key{{ID: 7, Key: [32]byte{1, 2, 3}}},
+		t: t, net: memnet.New(), settings: settingsWithoutAffinity(), keys: []Key{{ID: 7, Key: [32]byte{1, 2, 3}}},
 		status: map[peer.ID]peer.Status{}, since: map[peer.ID]time.Time{}, state: map[peer.ID]peer.State{},
 		reports: map[peer.EngineID]peer.EngineLoad{}, reported: map[peer.ID]time.Time{}, tick: make(chan struct{}),
 		registry: prometheus.NewRegistry(), configure: configure, http2: strings.HasPrefix(t.Name(), "TestOverHTTP2/"),
@@ -336,7 +337,7 @@ func (s *testCluster) directory(self *node) *peers.Directory {
 	if s.noView {
 		return nil
 	}
-	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}, FeatureLevel: s.level.Load()}
+	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}}
 	for _, nd := range s.nodes {
 		status, state := s.status[nd.id], s.state[nd.id]
 		if status == "" || nd == self {
@@ -357,6 +358,12 @@ func (s *testCluster) directory(self *node) *peers.Directory {
 			Engine: nd.engine.id, NodeName: nd.name, Weight: 100, State: state, Status: status, Health: l.Health, Busy: l.Busy,
 			Load: placement.Load{Sessions: l.Sessions, Usage: l.Usage, Permille: -1}, MaxSessions: nd.engine.MaxSessions(),
 		})
+	}
+	if !s.keepsWork.Load() {
+		dir.Builtin = map[peer.EngineID]bool{}
+		for _, nd := range s.nodes {
+			dir.Builtin[nd.engine.id] = true
+		}
 	}
 	if s.editDirectory != nil {
 		s.editDirectory(dir)
@@ -597,3 +604,10 @@ const (
 	strictGrace    = 10 * time.Minute
 	windowWord     = "sign-in/window"
 )
+
+// settingsWithoutAffinity spares most tests the lasting cookie. Those about affinity use affinityBubble.
+func settingsWithoutAffinity() *Settings {
+	s := DefaultSettings()
+	s.Session.Affinity = 0
+	return s
+}

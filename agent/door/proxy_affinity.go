@@ -35,7 +35,7 @@ func (x *exchange) previousOf(b balancer.Binding) previous {
 
 // formerEngine returns the engine that has the work of the request's browser or user. It may wait for that engine's owner.
 func (x *exchange) formerEngine(ctx context.Context, p previous, tried []peer.EngineID) (balancer.Former, *page.Problem) {
-	if !x.directory().HasTraces() {
+	if x.directory() == nil {
 		return balancer.Former{}, nil
 	}
 	// The user's own work on another device comes before a session in which the browser may only have shown a landing page.
@@ -117,7 +117,7 @@ func (sc *sessionCookies) lastSameSite() http.SameSite {
 // setLast sets the cookie that leads to b's trace. In document scope, the sessions are on many engines, so there is none.
 func (sc *sessionCookies) setLast(h http.Header, b balancer.Binding) {
 	x, set, kind := sc.x, &sc.x.set.Session, plainCookie
-	if set.Affinity == 0 || set.Scope != ScopeBrowser || !x.directory().HasTraces() {
+	if set.Affinity == 0 || set.Scope != ScopeBrowser || x.directory() == nil {
 		return
 	}
 	if x.req.takesHostCookies() {

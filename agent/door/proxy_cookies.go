@@ -141,7 +141,7 @@ func (sc *sessionCookies) bind(h http.Header, b balancer.Binding) {
 	// Add the user to the session's other cookies too, because none may stay anonymous once the session has a user.
 	for _, other := range sc.names() {
 		if old, ok := sc.find(other); ok && other != name && other != last &&
-			old.Session == t.Session && sc.x.d.sealer.Lacks(old, t.User) {
+			old.Session == t.Session && old.Lacks(t.User) {
 			sc.update(h, other, t)
 		}
 	}
@@ -150,7 +150,7 @@ func (sc *sessionCookies) bind(h http.Header, b balancer.Binding) {
 // update sets a cookie unless the browser already has an equivalent one. It reports whether it set the cookie.
 func (sc *sessionCookies) update(h http.Header, name string, t cookie.Token) bool {
 	old, ok := sc.find(name)
-	if ok && old.Session == t.Session && old.Engine == t.Engine && old.Moves == t.Moves && !sc.x.d.sealer.Lacks(old, t.User) {
+	if ok && old.Session == t.Session && old.Engine == t.Engine && old.Moves == t.Moves && !old.Lacks(t.User) {
 		return false
 	}
 	value, err := sc.x.d.sealer.Seal(name, t)
@@ -246,12 +246,11 @@ func cookieTag(id session.ID) string { return string(tagMark) + id.Short() }
 // cookieTag returns the tag for the engine cookies of a request in the given session.
 //
 // If all engines run the same apps, an app's cookies are valid on each of them, and may hold the user's data or a lasting sign-in. They
-// then belong to the document and the user, and outlive the session. Doors of earlier releases know only the session's tag, so
-// that applies until all are upgraded, and then for as long as the session has such a cookie.
+// then belong to the document and the user, and outlive the session. A session that already has a cookie with its own tag keeps it.
 func (x *exchange) cookieTag(id session.ID) string {
 	tag := cookieTag(id)
 	hasTag := func(line string) bool { return strings.Contains(line, tag) }
-	if !x.set.Session.LastingCookies || !x.directory().HasTraces() || x.document == "" || slices.ContainsFunc(x.header["Cookie"], hasTag) {
+	if !x.set.Session.LastingCookies || x.document == "" || slices.ContainsFunc(x.header["Cookie"], hasTag) {
 		return tag
 	}
 	return lastingTag(x.document, x.user)

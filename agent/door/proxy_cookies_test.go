@@ -228,7 +228,6 @@ func TestDocumentTabsKeepSeparateEngineCookies(t *testing.T) {
 
 func TestCookiesOfAppsOutliveTheirSessions(t *testing.T) {
 	bubble(t, 1, func(s *testCluster) {
-		s.level.Store(11)
 		s.change(func(c *Settings) { c.Session.Scope, c.Session.LastingCookies = ScopeDocument, true })
 		b, nd := s.browser(), s.nodes[0]
 		defer b.closeConnections()
@@ -240,10 +239,6 @@ func TestCookiesOfAppsOutliveTheirSessions(t *testing.T) {
 				t.Errorf("%s, the cookie of %s has been counted %s times, want %s", when, path, got, want)
 			}
 		}
-		visit("/doc/earlier/", "1", "at first")
-		s.level.Store(12)
-		time.Sleep(time.Second)
-		visit("/doc/earlier/", "2", "after the upgrade")
 		visit("/doc/a/", "1", "at first")
 		for _, open := range nd.door.Sessions(nil) {
 			nd.door.CloseSession(open.ID, ending.Closed)
@@ -271,7 +266,6 @@ func TestAppCanReplaceOrDeleteTheAnonymousCookieOfAnIdentifiedUser(t *testing.T)
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 1, func(s *testCluster) {
-				s.level.Store(12)
 				s.change(func(c *Settings) { c.Session.Scope, c.Session.LastingCookies = ScopeDocument, true })
 				s.byHeader()
 				b, nd := s.browser(), s.nodes[0]

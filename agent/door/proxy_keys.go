@@ -52,7 +52,7 @@ func (s *SessionSettings) learnsKeys() bool {
 // client with one cookie jar may have sessions on several engines.
 func (x *exchange) hasIssuedKey() bool {
 	name := x.set.Session.ClientKeyHeader
-	return strings.EqualFold(name, "Mcp-Session-Id") && x.r.Header.Get(name) != "" && x.dir.HasTraces()
+	return strings.EqualFold(name, "Mcp-Session-Id") && x.r.Header.Get(name) != ""
 }
 
 // programWithJWT reports whether a program has sent its user's JWT with user.source jwt. A proxy adds the same header to the requests of
@@ -60,7 +60,7 @@ func (x *exchange) hasIssuedKey() bool {
 func (x *exchange) programWithJWT() bool {
 	agent, _ := x.req.Get("user-agent")
 	fromHeader := x.user != "" && x.req.signIn == nil && x.set.User.lower != "" && !x.set.User.proxied
-	return fromHeader && !bytes.HasPrefix(agent, []byte("Mozilla/")) && x.dir.HasTraces()
+	return fromHeader && !bytes.HasPrefix(agent, []byte("Mozilla/"))
 }
 
 // sessionOfKey returns the session ID that belongs to a client key, or false if there is none. The ID separates applications, users, and
@@ -90,9 +90,6 @@ func (s *Settings) sessionOfKey(key, document, user string, by session.SignIn) (
 
 // bindKey finds the session of a client key, or places a new one.
 func (x *exchange) bindKey(ctx context.Context, key session.ID) (balancer.Binding, *page.Problem) {
-	if !x.dir.HasTraces() {
-		return x.d.balancer.Place(ctx, x.placeRequest(key, x.d.wall(), session.OpenKey, nil))
-	}
 	// The session may have ended since this door found it, and a streamed body could not be sent again.
 	if b, ok := x.d.balancer.KnownKey(key); ok && !x.body.streamed() {
 		return b, nil
@@ -113,7 +110,7 @@ func (x *exchange) findKey(ctx context.Context, key session.ID, s balancer.Searc
 	} else if x.clientKey() == programKey { // A user's program is like another device of theirs.
 		w.Former = x.engineOfUser(ctx, s.Exclude)
 	}
-	return x.d.balancer.PlaceKey(ctx, w, s, x.set.Session.IdleTimeout)
+	return x.d.balancer.PlaceKey(ctx, w, s)
 }
 
 // learnKey makes a key that the engine has issued in a response lead to the request's session. The owner calls it before it forwards the

@@ -6,7 +6,6 @@ import (
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
-	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -16,7 +15,7 @@ import (
 // takesOwnRoutes reports whether an application's users take the route of their door.
 func takesOwnRoutes(dir *peers.Directory, set *Settings) bool {
 	// With recovery, a session's node keeps its saved states, and would restore one over newer work after each change of the route.
-	return len(dir.SharedRoutes()) > 0 && dir.FeatureLevel >= fsm.LevelOwnRoutes && set.Session.SaveEvery == 0
+	return len(dir.SharedRoutes()) > 0 && set.Session.SaveEvery == 0
 }
 
 // ownRoute returns this node's route to e if e is shared and the route should carry this door's users, and otherwise "".

@@ -18,7 +18,6 @@ import (
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
-	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -106,7 +105,7 @@ func (c routeCase) run(s *testCluster) string {
 	if c.isAtRoute {
 		door = first
 	}
-	s.level.Store(fsm.LevelOwnRoutes)
+	s.keepsWork.Store(true)
 	s.shareAmongFirstTwo(nil)
 
 	b := s.browser()

@@ -299,6 +299,7 @@ func TestRequestsAreReadTheSameWithAndWithoutCookieCache(t *testing.T) {
 		testkit.OK(t, err)
 		session, err := d.sealer.Seal(cookieName, cookie.Token{
 			Session: session.ID{byte(id)}, Engine: peer.MakeEngineID(d.cfg.Self, "app"), Issued: time.Now(),
+			User: cookie.UserOf([]byte(name)),
 		})
 		testkit.OK(t, err)
 		pairs = append(pairs, passCookie+"="+value, cookieName+"="+session, hostPrefix+cookieName+"="+session,
@@ -342,7 +343,7 @@ func TestRequestsAreReadTheSameWithAndWithoutCookieCache(t *testing.T) {
 			recalled++
 		}
 		if bound {
-			r.rememberCookies(cookie.Token{Session: b.Session, Engine: b.Engine, Issued: b.Issued, Moves: b.Moves})
+			r.rememberCookies(cookie.Token{Session: b.Session, Engine: b.Engine, Issued: b.Issued, Moves: b.Moves, User: session.User})
 		}
 		return text
 	}

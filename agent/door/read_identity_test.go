@@ -230,6 +230,7 @@ func TestClientsCannotForgeTheDoorsIdentityHeaders(t *testing.T) {
 						for name, value := range fields {
 							r.Header.Set(name, value)
 						}
+						r.Header.Set("User-Agent", "Mozilla/5.0") // A program would get no cookie.
 						if user != "" {
 							r.Header.Set("X-Token", user)
 						}
@@ -354,8 +355,7 @@ func TestIdentifyingAKnownUserAllocatesNothing(t *testing.T) {
 	settings.User, settings.Assertion = UserHeader("X-Token", false), assertTold("X-WEBAUTH-USER")
 	p := newPairWith(t, func(c *Config) { c.Settings, c.Identify = func() *Settings { return settings }, identifyByWord })
 	for at, where := range []string{"remote", "local"} {
-		v := p.visitor(t, at)
-		v.request = bytes.Replace(v.request, []byte("Accept:"), []byte("X-Token: ada\r\nX-Webauth-User: root\r\nAccept:"), 1)
+		v := p.visitorWith(t, at, "", "User-Agent: Mozilla/5.0\r\nX-Token: ada\r\nX-Webauth-User: root\r\n")
 		v.visit()
 		if n := v.allocations(); n > 0 {
 			t.Errorf("%s: %v allocations for a request, want none", where, n)

@@ -44,7 +44,7 @@ func newHeadReader(remote string) *headReader {
 			Now: time.Now, Settings: func() *Settings { return h.settings },
 			Directory: func() *peers.Directory { return &peers.Directory{} },
 		},
-		sealer: cookie.New(keys, func() uint32 { return 0 }, &seqReader{n: 1}),
+		sealer: cookie.New(keys, &seqReader{n: 1}),
 	}
 	if err := h.door.ids.drawPrefix(&seqReader{n: 1}); err != nil {
 		panic(err) // reading from memory cannot fail

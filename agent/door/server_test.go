@@ -84,8 +84,8 @@ func TestTLSServesSessionsOverBothProtocols(t *testing.T) {
 						at, h2, resp.Status, b, resp.Proto, resp.Header)
 				}
 				switch set := resp.Cookies(); {
-				case i == 0 && (len(set) != 2 || set[0].Name != "__Host-usher" || !set[0].Secure || !set[1].Partitioned):
-					t.Fatalf("door %d, HTTP/2 %v: cookies %v, want __Host-usher and a partitioned one", at, h2, set)
+				case i == 0 && (len(set) != 3 || set[0].Name != "__Host-usher" || !set[0].Secure || !set[1].Partitioned):
+					t.Fatalf("door %d, HTTP/2 %v: cookies %v, want __Host-usher, a partitioned and a lasting one", at, h2, set)
 				case i == 0:
 					cookie = &http.Cookie{Name: set[0].Name, Value: set[0].Value}
 				case len(set) != 0:

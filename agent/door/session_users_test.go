@@ -33,7 +33,7 @@ func identitySources() []identitySource {
 	}
 	header := func(name string) func(*signInCluster, *browser, string) (string, []string) {
 		return func(_ *signInCluster, _ *browser, user string) (string, []string) {
-			return "/doc/a", []string{name, user}
+			return "/doc/a", []string{name, user, "User-Agent", "Mozilla/5.0"}
 		}
 	}
 	return []identitySource{
@@ -73,7 +73,6 @@ func sharedBubble(t *testing.T, source identitySource, f func(identityCluster)) 
 		c.Rand = rand.Reader // the tests' usual random source repeats its session IDs after a restart
 		c.Local = []session.Engine{savingEngine{nd.engine, make(chan http.Header, 100)}}
 	}, func(s *signInCluster) {
-		s.level.Store(11)
 		source.setUp(s)
 		f(identityCluster{s, source})
 	})
@@ -131,7 +130,7 @@ func TestSessionBelongsToOneUser(t *testing.T) {
 	events, n := sessionEvents(), 0
 	for _, source := range identitySources() {
 		for _, event := range slices.Sorted(maps.Keys(events)) {
-			for _, kind := range []string{"version 3", "no recovery", "version 2", "level 10", "anonymous", "per document", "client key"} {
+			for _, kind := range []string{"plain", "no recovery", "anonymous", "per document", "client key"} {
 				for _, first := range []string{"ben", ""} {
 					if n++; n%testtier.Size(5, 1) != 0 || kind == "client key" && event == "a move" ||
 						kind == "anonymous" && source.name == "sign-in" {
@@ -156,9 +155,6 @@ func (s identityCluster) checkOneUser(event func(identityCluster, *node, *node),
 			c.Session.Scope = ScopeDocument
 		}
 	})
-	if kind == "version 2" || kind == "level 10" {
-		s.level.Store(10)
-	}
 	ada := s.browser()
 	defer ada.closeConnections()
 	var copied *browser
@@ -173,9 +169,6 @@ func (s identityCluster) checkOneUser(event func(identityCluster, *node, *node),
 	}
 	if copied == nil {
 		copied = ada.late()
-	}
-	if kind != "level 10" {
-		s.level.Store(11)
 	}
 	time.Sleep(3 * time.Second)
 	owner := s.named(before.Engine)
@@ -196,27 +189,23 @@ func (s identityCluster) checkOneUser(event func(identityCluster, *node, *node),
 	}
 }
 
-// A session cookie that names no user, because it has version 2 or its session was anonymous, is reissued with the user on the next
+// A session cookie that names no user, because its session was anonymous, is reissued with the user on the next
 // request. Another user then cannot take the session after a restart, even without recovery.
 func TestAnonymousCookieIsReissuedWithItsUser(t *testing.T) {
 	for _, source := range identitySources()[:4] {
-		for level, began := range map[uint32]string{10: "ada", 11: ""} {
-			sharedBubble(t, source, func(s identityCluster) {
-				b := s.browser()
-				defer b.closeConnections()
-				s.level.Store(level)
-				s.visit(b, began, s.nodes[0])
-				want, _ := s.visit(b, began, s.nodes[0])
-				s.level.Store(11)
-				kept, _ := s.visit(b, "ada", s.nodes[0])
-				s.restart(s.nodes...)
-				other, _ := s.visit(b.late(), "ben", s.nodes[0])
-				if again, _ := s.visit(b, "ada", s.nodes[0]); kept != want || again != want || other == want {
-					t.Errorf("%s, level %d: ada gets %s and then %s, ben %s; want %s only for ada",
-						source.name, level, kept, again, other, want)
-				}
-			})
-		}
+		sharedBubble(t, source, func(s identityCluster) {
+			b := s.browser()
+			defer b.closeConnections()
+			s.visit(b, "", s.nodes[0])
+			want, _ := s.visit(b, "", s.nodes[0])
+			kept, _ := s.visit(b, "ada", s.nodes[0])
+			s.restart(s.nodes...)
+			other, _ := s.visit(b.late(), "ben", s.nodes[0])
+			if again, _ := s.visit(b, "ada", s.nodes[0]); kept != want || again != want || other == want {
+				t.Errorf("%s: ada gets %s and then %s, ben %s; want %s only for ada",
+					source.name, kept, again, other, want)
+			}
+		})
 	}
 }
 

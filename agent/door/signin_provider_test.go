@@ -15,14 +15,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
 
@@ -94,74 +92,53 @@ func TestLogoutEndsSignInsWithUnknownProviderSession(t *testing.T) {
 	})
 }
 
-// samlBubbleAt is samlBubble with two doors in a cluster at the given feature level.
-func samlBubbleAt(t *testing.T, level uint32, f func(*samlCluster)) {
-	t.Helper()
-	signInBubbleWith(t, 2, func(_ *node, c *Config) {
-		directory := c.Directory
-		c.Directory = func() *peers.Directory {
-			dir := *directory()
-			dir.FeatureLevel = level
-			return &dir
+func TestSAMLRelayStateIsShort(t *testing.T) {
+	samlBubble(t, 2, func(s *samlCluster) {
+		b := s.browser()
+		defer b.closeConnections()
+		tabs := map[string]url.Values{}
+		for _, path := range []string{"/doc/sales?year=2026", "/" + strings.Repeat("x", pass.MaxPath-1)} {
+			tabs[path] = s.begin(b, s.nodes[0], path)
+			if n := len(tabs[path].Get("RelayState")); n > 80 {
+				t.Errorf("RelayState has %d bytes, want at most 80", n)
+			}
 		}
-	}, func(inner *signInCluster) {
-		s := &samlCluster{inner, &samltest.Provider{Address: samlKeys.Address, Key: samlKeys.Key, Certificate: samlKeys.Certificate}}
-		s.change(func(c *Settings) { c.SignIn = s.samlSettings(account.Everybody) })
-		f(s)
+		for _, letter := range "abc" {
+			path := "/" + strings.Repeat(string(letter), pass.MaxPath-1)
+			tabs[path] = s.begin(b, s.nodes[0], path)
+		}
+		size := 0
+		for _, value := range b.cookies {
+			size += len(value)
+		}
+		if size > 3<<10 {
+			t.Errorf("five tabs have %d bytes of cookies, want at most 3 KiB", size)
+		}
+		for path, form := range tabs {
+			if to := s.follow(b, s.nodes[0], s.post(b, s.nodes[1], form)).header.Get("Location"); to != signInURL+path {
+				t.Errorf("%.20s leads to %.60s, want the same path", path, to)
+			}
+		}
 	})
 }
 
-func TestSAMLRelayStateIsShortFromLevel10(t *testing.T) {
-	for level, short := range map[uint32]bool{9: false, 10: true} {
-		samlBubbleAt(t, level, func(s *samlCluster) {
-			b := s.browser()
-			defer b.closeConnections()
-			tabs := map[string]url.Values{}
-			for _, path := range []string{"/doc/sales?year=2026", "/" + strings.Repeat("x", pass.MaxPath-1)} {
-				tabs[path] = s.begin(b, s.nodes[0], path)
-				if n := len(tabs[path].Get("RelayState")); n <= 80 != short {
-					t.Errorf("level %d: RelayState has %d bytes, want at most 80 only from level 10", level, n)
-				}
-			}
-			for _, letter := range "abc" {
-				path := "/" + strings.Repeat(string(letter), pass.MaxPath-1)
-				tabs[path] = s.begin(b, s.nodes[0], path)
-			}
-			size := 0
-			for _, value := range b.cookies {
-				size += len(value)
-			}
-			if size > 3<<10 {
-				t.Errorf("level %d: five tabs have %d bytes of cookies, want at most 3 KiB", level, size)
-			}
-			for path, form := range tabs {
-				if to := s.follow(b, s.nodes[0], s.post(b, s.nodes[1], form)).header.Get("Location"); to != signInURL+path {
-					t.Errorf("level %d: %.20s leads to %.60s, want the same path", level, path, to)
-				}
-			}
-		})
-	}
-}
-
 func TestSignInExpiresWhenSAMLProviderSessionEnds(t *testing.T) {
-	for level, after := range map[uint32]int{9: http.StatusOK, 10: http.StatusUnauthorized} {
-		samlBubbleAt(t, level, func(s *samlCluster) {
-			b, n := s.browser(), s.nodes[0]
-			defer b.closeConnections()
-			s.saml.Answer = func(a *samltest.Answer) { a.SessionEnd = a.Issued }
-			if a := s.post(b, n, s.begin(b, n, "/")); a.code != "sign_in_provider" {
-				t.Errorf("level %d, a session that has ended: %d %s, want sign_in_provider", level, a.status, a.code)
-			}
-			s.saml.Answer = func(a *samltest.Answer) { a.SessionEnd = a.Issued.Add(time.Minute) }
-			s.follow(b, n, s.post(b, n, s.begin(b, n, "/")))
-			time.Sleep(58 * time.Second)
-			b.ok(s.nodes[1], "/data")
-			time.Sleep(2 * time.Second)
-			if a := b.get(s.nodes[1], "/data"); a.status != after {
-				t.Errorf("level %d, after the session's end: %d, want %d", level, a.status, after)
-			}
-		})
-	}
+	samlBubble(t, 2, func(s *samlCluster) {
+		b, n := s.browser(), s.nodes[0]
+		defer b.closeConnections()
+		s.saml.Answer = func(a *samltest.Answer) { a.SessionEnd = a.Issued }
+		if a := s.post(b, n, s.begin(b, n, "/")); a.code != "sign_in_provider" {
+			t.Errorf("a session that has ended: %d %s, want sign_in_provider", a.status, a.code)
+		}
+		s.saml.Answer = func(a *samltest.Answer) { a.SessionEnd = a.Issued.Add(time.Minute) }
+		s.follow(b, n, s.post(b, n, s.begin(b, n, "/")))
+		time.Sleep(58 * time.Second)
+		b.ok(s.nodes[1], "/data")
+		time.Sleep(2 * time.Second)
+		if a := b.get(s.nodes[1], "/data"); a.status != http.StatusUnauthorized {
+			t.Errorf("after the session's end: %d, want 401", a.status)
+		}
+	})
 }
 
 func TestHostWithoutEnginesShowsConfirmationPageAfterSignIn(t *testing.T) {

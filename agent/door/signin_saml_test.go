@@ -163,8 +163,8 @@ func TestSAMLResponseIsValidOnceInItsBrowser(t *testing.T) {
 			t.Fatalf("a valid response = %d %s %v, want a sign-in cookie and a redirect to the page", a.status, a.body, a.header)
 		}
 		first := ada.cookies[passCookie]
-		if a := s.follow(ada, n, sent); a.header.Get("Location") != signInURL+"/doc/sales" || ada.cookies[passCookie] != first {
-			t.Errorf("the same response again = %d %v, want the same cookie and redirect", a.status, a.header)
+		if a := s.follow(ada, n, sent); a.header.Get("Location") != signInURL+"/" || ada.cookies[passCookie] != first {
+			t.Errorf("the same response again = %d %v, want the same cookie, and the start page", a.status, a.header)
 		}
 		delete(ada.cookies, passCookie)
 		again("from the browser's history", s.follow(ada, n, sent))

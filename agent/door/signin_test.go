@@ -25,7 +25,6 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/ending"
-	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
@@ -1102,8 +1101,6 @@ func TestSignedInRequestsAllocateNothing(t *testing.T) {
 		c.Settings = func() *Settings { return settings }
 		c.PassKeys = func() []Key { return keyRing }
 		c.SignOuts = func() *pass.SignOuts { return outs }
-		dir := *c.Directory()
-		dir.FeatureLevel, c.Directory = 11, func() *peers.Directory { return &dir } // session cookies name their users
 	})
 	value, err := p.doors[0].sealPass(&pass.Pass{ID: 1, Host: "app", Provider: "corp", Subject: "1", Name: "ada", At: time.Now()})
 	testkit.OK(t, err)

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
-	"github.com/ushercluster/usher/agent/door/peers"
 )
 
 const (
@@ -16,19 +15,9 @@ const (
 )
 
 // oktaBubble runs f with a browser that has signed in through a provider like Okta, and then signed out of the door.
-func oktaBubble(t *testing.T, level uint32, f func(s *signInCluster, b *browser, signedOut answer)) {
+func oktaBubble(t *testing.T, f func(s *signInCluster, b *browser, signedOut answer)) {
 	t.Helper()
-	signInBubbleWith(t, 1, func(_ *node, c *Config) {
-		directory := c.Directory
-		c.Directory = func() *peers.Directory {
-			if directory() == nil {
-				return nil
-			}
-			dir := *directory()
-			dir.FeatureLevel = level
-			return &dir
-		}
-	}, func(s *signInCluster) {
+	signInBubble(t, 1, func(s *signInCluster) {
 		s.provider.About = func(d map[string]any) { d["end_session_endpoint"] = oktaSignOut }
 		b := s.browser()
 		defer b.closeConnections()
@@ -50,7 +39,7 @@ func (s *signInCluster) beginProviderSignOut(b *browser) string {
 }
 
 func TestSignOutOfOktaSendsAnIDTokenAndSignsNoUserIn(t *testing.T) {
-	oktaBubble(t, 12, func(s *signInCluster, b *browser, signedOut answer) {
+	oktaBubble(t, func(s *signInCluster, b *browser, signedOut answer) {
 		link := `href="` + signInURL + providerSignOut + `"`
 		if !strings.Contains(signedOut.body, link) {
 			t.Errorf("the signed-out page is %s, want the link %s", signedOut.body, link)
@@ -77,18 +66,10 @@ func TestSignOutOfOktaSendsAnIDTokenAndSignsNoUserIn(t *testing.T) {
 }
 
 func TestFailedSignOutOfOktaIsExplained(t *testing.T) {
-	oktaBubble(t, 12, func(s *signInCluster, b *browser, _ answer) {
+	oktaBubble(t, func(s *signInCluster, b *browser, _ answer) {
 		s.provider.User = nil // the provider responds with an error
 		if a := b.get(s.nodes[0], s.beginProviderSignOut(b)); !strings.Contains(a.body, "Cannot sign you out of corp") {
 			t.Errorf("the callback gives %d %s, want an explanation", a.status, a.body)
-		}
-	})
-}
-
-func TestSignOutStartsNoLoginThatAnOlderDoorCouldFinish(t *testing.T) {
-	oktaBubble(t, 11, func(s *signInCluster, b *browser, _ answer) {
-		if a := b.get(s.nodes[0], providerSignOut, "Sec-Fetch-Site", "same-origin"); !strings.Contains(a.body, oktaSignOut+"?client_id=") {
-			t.Errorf("at level 11 the door responds with %d %s, want a direct link to the provider", a.status, a.body)
 		}
 	})
 }

@@ -83,7 +83,7 @@ func ParseDocumentList(b []byte) (*DocumentList, error) {
 // Hash identifies the list's content. It is never 0.
 func (l *DocumentList) Hash() uint64 {
 	if !slices.ContainsFunc(l.Documents, func(d ListedDocument) bool { return d.Discards }) {
-		return l.BaseHash()
+		return l.baseHash()
 	}
 
 	// Earlier releases hash this type's name and fields. Data needs no part in the hash, because it changes only with Version.
@@ -100,11 +100,8 @@ func (l *DocumentList) Hash() uint64 {
 	return h.Sum64() | 1
 }
 
-// LevelDiscards is the feature level from which all agents know ListedDocument.Discards.
-const LevelDiscards = 12
-
-// BaseHash is Hash as the agents below LevelDiscards compute it. They reject a list that does not have the announced hash.
-func (l *DocumentList) BaseHash() uint64 {
+// baseHash is Hash for a list without Discards. Neither may change, because agents reject a list that lacks the announced hash.
+func (l *DocumentList) baseHash() uint64 {
 	type released struct{ key, title, description, version, err string }
 	var all []released
 	for _, d := range l.Documents {
@@ -119,7 +116,6 @@ func (l *DocumentList) BaseHash() uint64 {
 type Listing struct {
 	Documents []ListedDocument // sorted by key; read-only
 	Hash      uint64           // see DocumentList.Hash
-	BaseHash  uint64           // see DocumentList.BaseHash
 
 	tag string
 }
@@ -139,7 +135,7 @@ func (e *Engine) refreshListing(ctx context.Context, tag string) error {
 		if err != nil {
 			return fmt.Errorf("list of documents: %w", err)
 		}
-		next = Listing{l.Documents, l.Hash(), l.BaseHash(), tag}
+		next = Listing{l.Documents, l.Hash(), tag}
 	}
 	e.updateLoad(func(l *loadState) { l.listing = next })
 	signal(e.changed)

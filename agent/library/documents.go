@@ -14,13 +14,10 @@ import (
 // This file handles the documents that an engine runs as processes, and whose files with one writer are whatever those processes save.
 // See ADR 0096 and 0097.
 
-// escapeLevel is the feature level from which names are escaped. Older agents would install them under their escaped names.
-const escapeLevel = 12
-
 // escapes implements folder.Config.Escapes. Names are escaped only in a top-level directory in which all files have one writer.
 func (r *replica) escapes(dir, name string) bool {
 	v := r.libs.cfg.Node.View()
-	if !HasOneWriter(v, r.id, topOf(dir+"/")) || v.FeatureLevel() < escapeLevel {
+	if !HasOneWriter(v, r.id, topOf(dir+"/")) {
 		return false
 	}
 	path := dir + "/" + name

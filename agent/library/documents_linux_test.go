@@ -16,9 +16,9 @@ import (
 )
 
 // withApp runs a test on two nodes, of which the first is the home of the folder app.
-func withApp(t *testing.T, level uint32, test func(t *testing.T, a, b *machine)) {
+func withApp(t *testing.T, test func(t *testing.T, a, b *machine)) {
 	inBubble(t, func(t *testing.T) {
-		c := newClusterAt(t, 2, level)
+		c := newCluster(t, 2)
 		c.mustApply(&fsm.PutOneWriterLibrary{
 			Library: fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1}, Patterns: []string{"*"},
 		})
@@ -66,7 +66,7 @@ func (m *machine) wantSettled() {
 }
 
 func TestNothingIsInstalledOrSetAsideWhileAProcessHasTheLock(t *testing.T) {
-	withApp(t, fsm.FeatureLevel, func(t *testing.T, a, b *machine) {
+	withApp(t, func(t *testing.T, a, b *machine) {
 		exit := a.runApp()
 		a.write("app/list", "one")
 		sleepAndSettle(5 * time.Second)
@@ -93,7 +93,7 @@ func TestNothingIsInstalledOrSetAsideWhileAProcessHasTheLock(t *testing.T) {
 }
 
 func TestNoPartOfAStaleSaveIsPublished(t *testing.T) {
-	withApp(t, fsm.FeatureLevel, func(t *testing.T, a, b *machine) {
+	withApp(t, func(t *testing.T, a, b *machine) {
 		exit := a.runApp()
 		for _, name := range []string{"index", "rows", "old"} {
 			a.write("app/"+name, "one")
@@ -122,7 +122,7 @@ func TestAppsNamesReachOtherNodesUnchanged(t *testing.T) {
 		"2030-01-01 10:30:00.csv", "photo.jpg", "Photo.JPG", "PHOTO.jpg", "ann/a", "Ann/a", "what?/con", "dot.", "é", "\xff", "%esc%%41", "A",
 		"trip", "trip-journal",
 	}
-	withApp(t, fsm.FeatureLevel, func(t *testing.T, a, b *machine) {
+	withApp(t, func(t *testing.T, a, b *machine) {
 		for round, home := range []*machine{a, b} {
 			home.claim()
 			for _, name := range names {
@@ -148,19 +148,9 @@ func TestAppsNamesReachOtherNodesUnchanged(t *testing.T) {
 	})
 }
 
-func TestNameThatCannotBeEscapedYetIsAnObstacle(t *testing.T) {
-	withApp(t, escapeLevel-1, func(t *testing.T, a, _ *machine) {
-		a.write("app/10:30", "entry")
-		sleepAndSettle(2 * overdue)
-		if is := a.observe(); !strings.Contains(is.Obstacle, `"app/10:30" is not published`) || a.c.library().Files > 0 {
-			t.Errorf("the library has %d files and the home %+v, want none and an obstacle", a.c.library().Files, is)
-		}
-	})
-}
-
 func TestOnlyARunningAppsDeletionsNeedNoConfirmation(t *testing.T) {
 	for _, running := range []bool{true, false} {
-		withApp(t, fsm.FeatureLevel, func(t *testing.T, a, b *machine) {
+		withApp(t, func(t *testing.T, a, b *machine) {
 			for i := range manyGone {
 				a.write(fmt.Sprint("app/", i), "cached")
 			}
@@ -195,7 +185,7 @@ func TestOpenWALDatabaseIsPublishedAndItsLeftoverLogIsNoConflict(t *testing.T) {
 	}
 	main, log, commits := read("a.db"), read("little.wal"), strings.Fields(read("commits.txt"))
 	for _, end := range []string{"crash", "checkpoint", "unpublished commit"} {
-		withApp(t, fsm.FeatureLevel, func(t *testing.T, a, b *machine) {
+		withApp(t, func(t *testing.T, a, b *machine) {
 			a.write("app/a.db", main)
 			open, last := a.openForWriting("app/a.db"), ""
 			for i := 2; i < 6; i += 2 {
@@ -235,7 +225,7 @@ func TestOpenWALDatabaseIsPublishedAndItsLeftoverLogIsNoConflict(t *testing.T) {
 }
 
 func TestGeneratedFilesDoNotKeepAHome(t *testing.T) {
-	withApp(t, fsm.FeatureLevel, func(_ *testing.T, a, _ *machine) {
+	withApp(t, func(_ *testing.T, a, _ *machine) {
 		a.write("app/__pycache__/a.pyc", "compiled")
 		sleepAndSettle(10 * time.Second)
 		a.wantSettled()

@@ -5,11 +5,10 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
-	"github.com/ushercluster/usher/fsm"
 )
 
 func TestReplicaForgetsWhenADocumentRanOnceThatNoLongerMatters(t *testing.T) {
-	withApp(t, fsm.FeatureLevel, func(t *testing.T, a, _ *machine) {
+	withApp(t, func(t *testing.T, a, _ *machine) {
 		a.runApp()()
 		r, err := a.replicaOf(a.c.library().ID())
 		testkit.OK(t, err)

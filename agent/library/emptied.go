@@ -12,7 +12,7 @@ import (
 // EntriesToKeep returns entries for the directories that the changes would empty by deleting the named files. A directory normally
 // vanishes with its last file. If a task declares that file, it stays, as it would after rm or mv, because the script may rely on it.
 func EntriesToKeep(v fsm.View, l *fsm.Library, changes []fsm.FileChange, named []string, now time.Time) (entries []fsm.FileChange) {
-	if len(named) == 0 || v.FeatureLevel() < fsm.LevelTrees {
+	if len(named) == 0 {
 		return nil
 	}
 	changed, filled := map[string]bool{}, parents{}

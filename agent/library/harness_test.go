@@ -47,17 +47,11 @@ func ipOf(i int) string { return fmt.Sprintf("10.0.0.%d", i) }
 // newCluster creates a cluster with n nodes and a library named "documents".
 func newCluster(t *testing.T, n int) *cluster {
 	t.Helper()
-	return newClusterAt(t, n, fsm.FeatureLevel)
-}
-
-// newClusterAt is newCluster at a feature level.
-func newClusterAt(t *testing.T, n int, level uint32) *cluster {
-	t.Helper()
 	c := &cluster{t: t, net: memnet.New(), fsm: fsm.New(fsm.Options{})}
 	row := func(i int) fsm.Node {
 		return fsm.Node{
 			ID: idOfNode(i), Name: fmt.Sprintf("n%d", i), Class: peer.ClassServer, Weight: peer.DefaultWeight,
-			Addr: ipOf(i) + ":14747", FeatureLevel: level,
+			Addr: ipOf(i) + ":14747", FeatureLevel: fsm.FeatureLevel,
 		}
 	}
 	token := fsm.JoinToken{ID: "join", Hash: make([]byte, 32), Uses: 9, Expires: fsm.StampOf(time.Now().Add(time.Hour))}

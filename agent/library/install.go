@@ -246,9 +246,8 @@ func fileOf(row *fsm.File) folder.File {
 	if len(v.Disks) > 0 { // The publisher's disk is listed first.
 		from = v.Disks[0]
 	}
-	emptied := !v.Deleted && v.Size == 0 && slices.ContainsFunc(row.Versions(), func(v fsm.Version) bool { return v.Size > 0 })
 	return folder.File{
-		Path: row.Path, Revision: v.Revision, Deleted: v.Deleted, Executable: v.Executable, Emptied: emptied,
+		Path: row.Path, Revision: v.Revision, Deleted: v.Deleted, Executable: v.Executable,
 		Content: content.ID(v.Content), Size: v.Size, Changed: v.Changed.Time(), From: from, Since: v.Since,
 	}
 }

@@ -541,7 +541,7 @@ func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileCha
 	now, there := is.Present()
 	sameContent := there && now.Content == fsm.Content(file.Content)
 	isOlder := now.Revision <= row.Restored || now.Was != 0 && now.Was < file.Revision
-	lacksTime := isOlder && now.Changed != modifiedStamp(file) && v.FeatureLevel() >= fsm.LevelTrees
+	lacksTime := isOlder && now.Changed != modifiedStamp(file)
 	needsTouch := sameContent && lacksTime && is.Path == file.Path
 	// A user's touch since the restore does not count, because it must not outrank lost content.
 	changedSince := now.Origin() > row.Restored || now.Revision > row.Restored && now.Was != 0

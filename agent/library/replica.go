@@ -248,8 +248,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	f, err := r.openAndReport(ctx, folder.Config{
 		Dir: r.dir, Library: r.id, Born: int64(r.born), Name: r.name, Disk: l.disk(r.id), Adopt: adopt, Now: l.cfg.Node.Now, Log: r.log,
 		Locked: l.cfg.locked, Writers: l.cfg.writers, Space: l.cfg.space, Document: r.documentOf, Escapes: r.escapes,
-		AllTimes: func() bool { return l.cfg.Node.View().FeatureLevel() >= fsm.LevelTrees }, Reclaim: l.reclaim,
-		OtherOwner: l.cfg.otherOwner,
+		Reclaim: l.reclaim, OtherOwner: l.cfg.otherOwner,
 	})
 	switch {
 	case errors.Is(err, folder.ErrNotMounted), errors.Is(err, folder.ErrNotEmpty), errors.Is(err, folder.ErrOther):
@@ -476,7 +475,7 @@ func (r *replica) report(ctx context.Context) error {
 	case f != nil && f == r.loop.registered:
 		is, warnings = r.statusReport(f), r.warnings(f)
 		// Warnings are sent in the field Problem, so they can be reported only if there is no problem.
-		if is.Problem == "" && atSharedLevel(n.View()) {
+		if is.Problem == "" {
 			is.Problem = fsm.PackWarnings(warnings)
 		}
 	case f == nil && known != nil: // The folder is no longer available, so repeat the last report with the reason added.

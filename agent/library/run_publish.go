@@ -323,7 +323,7 @@ func (p *runFiles) take(ctx context.Context, wrote []string, now folder.Listing)
 		}
 		p.taken[path] = file
 		overtaken := sameContent(file, was) && outdated(was, row) // A time alone yields to another's change.
-		if overtaken || isUnchanged(p.f, file, withHistory(was, row), p.before.Files[path]) {
+		if overtaken || isUnchanged(p.f, file, was, p.before.Files[path]) {
 			continue
 		}
 		c.Content, c.Size, c.Changed, c.Executable = fsm.Content(file.Content), file.Size, modifiedStamp(file), file.Executable

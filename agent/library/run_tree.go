@@ -78,9 +78,6 @@ func (p *runFiles) dirChanges(wrote []string, now folder.Listing) (out []fsm.Fil
 	for _, entry := range p.removedEntries(v, now) {
 		out = append(out, fsm.FileChange{Path: entry, Deleted: true})
 	}
-	if v.FeatureLevel() < fsm.LevelTrees { // The runs of older agents could not remove an entry again.
-		return out, nil
-	}
 	implied, used := parents{}, parents{}
 	for name := range now.Files {
 		if !implied[path.Dir(name)] && (p.taken[name].Path != "" || p.isListed(v, name)) {

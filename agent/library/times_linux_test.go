@@ -1,12 +1,16 @@
 package library
 
 import (
+	"encoding/json"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"go.etcd.io/bbolt"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/content"
@@ -32,11 +36,7 @@ func wantModified(t *testing.T, all []*machine, path string, want time.Time) {
 
 // stampCluster returns two nodes whose library has the given files, all modified at the same time.
 func stampCluster(t *testing.T, mode string, at time.Time, files map[string]string) (*cluster, []*machine) {
-	return stampClusterAt(t, fsm.FeatureLevel, mode, at, files)
-}
-
-func stampClusterAt(t *testing.T, level uint32, mode string, at time.Time, files map[string]string) (*cluster, []*machine) {
-	c, all := sharedClusterAt(t, 2, level)
+	c, all := sharedCluster(t, 2)
 	c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: mode, Copies: 2, Least: 1})
 	var changes []fsm.FileChange
 	for path, text := range files {
@@ -98,31 +98,6 @@ func TestTouchOnAnotherNodeDoesNotFailARun(t *testing.T) {
 			m.wantFile("out/rows", "new")
 			m.wantReport("")
 		}
-	})
-}
-
-// Identical versions would push the earlier content out of the file's history.
-func TestRunThatRewritesOtherFilesUnchangedPublishesNothingAtLevel12(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c, all := stampClusterAt(t, 12, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"rows": "row", "emptied": "row", "stamp": ""})
-		m, before := all[0], uint64(0)
-		for i := range int64(3) {
-			run, err := m.beginRun(RunConfig{Writes: []string{"documents/*"}})
-			testkit.OK(t, err)
-			m.write("rows", "row")
-			m.write("emptied", "")
-			m.touch("emptied", time.Unix(2e9+i, 0))
-			testkit.OK(t, os.Chmod(m.at("stamp"), 0o644))
-			testkit.OK(t, run.Publish(t.Context(), c.commitRun))
-			run.Close(false)
-			if sleepAndSettle(time.Minute); i == 0 {
-				before = c.library().Latest
-			}
-		}
-		if c.library().Latest != before || len(c.View().File(c.library().ID(), "rows").Versions()) != 1 {
-			t.Errorf("the library has revision %d after the runs, want still %d and one version of rows", c.library().Latest, before)
-		}
-		wantModified(t, all[:1], "emptied", time.Unix(2e9+2, 0))
 	})
 }
 
@@ -212,20 +187,36 @@ func TestUnpublishedLaterTimeOfAStampSurvivesARunAndAReinstallation(t *testing.T
 	})
 }
 
+// touchAsAtLevel12 leaves a stopped machine's folder as releases up to 0.5.0 did after a touch: the index has the file's new metadata
+// beside the published time.
+func (m *machine) touchAsAtLevel12(path string, at time.Time) {
+	t := m.c.t
+	m.touch(path, at)
+	var stat syscall.Stat_t
+	testkit.OK(t, syscall.Stat(m.at(path), &stat))
+
+	index, err := bbolt.Open(m.at(fsm.OwnFolder+"/index.db"), 0o600, nil)
+	testkit.OK(t, err)
+	defer index.Close()
+	testkit.OK(t, index.Update(func(tx *bbolt.Tx) error {
+		files := tx.Bucket([]byte("files"))
+		var record map[string]json.RawMessage
+		testkit.OK(t, json.Unmarshal(files.Get([]byte(path)), &record))
+		record["seen"], _ = json.Marshal(at)
+		record["touched"], _ = json.Marshal(stat.Ctim.Nano())
+		stored, _ := json.Marshal(record)
+		return files.Put([]byte(path), stored)
+	}))
+}
+
 func TestUpgradeNeitherPublishesNorTakesBackTheTimesOfLevel12(t *testing.T) {
 	forBothModes(t, func(t *testing.T, mode string) {
 		first, second, third := time.Unix(1e9, 0), time.Unix(1e9+1, 0), time.Unix(1e9+2, 0)
-		c, all := stampClusterAt(t, 12, mode, first, map[string]string{"out/rows": "row", "out/stamp": ""})
-		a := all[0]
-		testkit.OK(t, a.runTask("out/*", func() { a.touch("out/rows", second); a.touch("out/stamp", second) }))
-		wantModified(t, all, "out/stamp", second)
-		before := c.library().Latest
-		for _, m := range all {
-			m.stop()
-			m.start(c)
-			c.mustApply(&fsm.ReportNode{ID: idOfNode(m.i), Addr: ipOf(m.i) + ":14747", FeatureLevel: fsm.LevelTrees})
-		}
-		c.mustApply(&fsm.RaiseFeatureLevel{To: fsm.LevelTrees})
+		c, all := stampCluster(t, mode, first, map[string]string{"out/rows": "row"})
+		a, before := all[0], c.library().Latest
+		a.stop()
+		a.touchAsAtLevel12("out/rows", second)
+		a.start(c)
 		sleepAndSettle(time.Minute)
 		testkit.OK(t, a.runTask("out/*", func() {}))
 		a.failTask("out/*", func() { a.touch("out/rows", third) })

@@ -502,25 +502,6 @@ func TestUnpublishedAndSetAsideFilesAreReported(t *testing.T) {
 	})
 }
 
-func TestEmptyDirectoriesAndWarningsStayLocalAtOlderFeatureLevel(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := newClusterAt(t, 1, sharedLevel-1)
-		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
-		m := c.machine(1)
-		m.start(c)
-		c.awaitReplicas(1)
-		testkit.OK(t, os.Mkdir(m.at("empty"), 0o700))
-		m.write("what?", "one")
-		sleepAndSettle(30 * time.Second)
-		m.wantReport("")
-		notices := m.cfg.Node.Notices.List(time.Now())
-		if c.library().Files != 0 || len(notices) != 1 || !strings.Contains(notices[0], `"what?" is not published`) {
-			t.Errorf("the library has %d files and the notices are %q, want no files and one notice about what?",
-				c.library().Files, notices)
-		}
-	})
-}
-
 func TestIdleFolderIsRarelyScannedYetPublishesPromptly(t *testing.T) {
 	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
 		r, err := b.replicaOf(b.c.library().ID())

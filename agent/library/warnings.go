@@ -24,15 +24,7 @@ import (
 const (
 	overdue     = 15 * time.Second // how long a change may stay unpublished without a warning
 	overdueOpen = 2 * maxUnstable  // the same limit while a program is still writing the file
-
-	// sharedLevel is the feature level from which replicas report warnings and publish directory entries. Older agents would
-	// mistake the warnings for a stopped replica, and write the entries as files.
-	sharedLevel = 10
 )
-
-func atSharedLevel(v fsm.View) bool {
-	return v.FeatureLevel() >= sharedLevel
-}
 
 // tally counts files for a warning, and keeps one as an example.
 type tally struct {

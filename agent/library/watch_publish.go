@@ -146,10 +146,8 @@ func (w *watcher) settle(b batch) {
 func (w *watcher) publish(all []pendingChange) ([]result, error) {
 	results := make([]result, len(all))
 	var changes []folder.Change
-	v := w.r.libs.cfg.Node.View()
 	for i := range all {
 		results[i].taken = all[i].taken
-		all[i].Base = withHistory(all[i].Base, v.File(w.r.id, all[i].Path))
 		// A large file with a new modification time has probably changed, so it is hashed only once, while it is copied. After a refusal,
 		// for example for lack of space, hashing it in place may still show that there is nothing to publish.
 		if all[i].Stat.Size <= content.BlockSize || all[i].NeedsHash() || all[i].tries > 0 {
@@ -289,12 +287,6 @@ func (w *watcher) noteSending() {
 // isUnchanged reports whether a copied file is still the version base, whose file had the metadata was.
 func isUnchanged(f *folder.Folder, taken, base folder.File, was folder.Stat) bool {
 	return sameContent(taken, base) && !f.IsTouched(base, was, taken.Taken)
-}
-
-// withHistory sets Emptied in a version from the index, where releases before feature level 12 have not recorded it. row may be nil.
-func withHistory(base folder.File, row *fsm.File) folder.File {
-	base.Emptied = row == nil || fileOf(row).Emptied
-	return base
 }
 
 // sameContent reports whether a file differs from a version at most in its time.

@@ -145,11 +145,7 @@ func (m *machine) unlink(path string) {
 
 // sharedCluster creates a cluster with n nodes and a shared folder.
 func sharedCluster(t *testing.T, n int) (*cluster, []*machine) {
-	return sharedClusterAt(t, n, fsm.FeatureLevel)
-}
-
-func sharedClusterAt(t *testing.T, n int, level uint32) (*cluster, []*machine) {
-	c := newClusterAt(t, n, level)
+	c := newCluster(t, n)
 	c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Ignore: []string{"*.tmp"}})
 	all := make([]*machine, n)
 	for i := range all {

@@ -118,8 +118,7 @@ func (a *accounts) checkPassword(ctx context.Context, name string, row *fsm.User
 
 // CanChangePassword implements signin.PasswordChanger.
 func (a *accounts) CanChangePassword(subject string) bool {
-	return (a.directory == nil || strings.HasPrefix(subject, account.LocalPrefix)) &&
-		a.p.View().FeatureLevel() >= fsm.KindChangePassword.Level()
+	return a.directory == nil || strings.HasPrefix(subject, account.LocalPrefix)
 }
 
 // ChangePassword implements signin.PasswordChanger.

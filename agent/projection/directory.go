@@ -17,7 +17,7 @@ import (
 func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) *peers.Directory {
 	d := &peers.Directory{
 		Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(),
-		FeatureLevel: v.FeatureLevel(), Stale: v.Cached(), Builtin: map[peer.EngineID]bool{},
+		Stale: v.Cached(), Builtin: map[peer.EngineID]bool{},
 	}
 	wishes := map[peer.EngineID]*fsm.EngineWish{}
 	for _, w := range v.EngineWishes() {

@@ -13,10 +13,6 @@ import (
 
 // ValidateEngineURLs checks what can be known about an application's engine URLs without asking the nodes.
 func ValidateEngineURLs(v fsm.View, a *fsm.Application) error {
-	if len(a.EngineURLs) > 0 && v.FeatureLevel() < fsm.LevelEngineURLs {
-		return fmt.Errorf("engine URLs need feature level %d, but the cluster is at level %d: upgrade usher on every node first",
-			fsm.LevelEngineURLs, v.FeatureLevel())
-	}
 	guard, seen := egress.New(nil), map[string]bool{}
 	guard.Allow(fsm.EgressAllowNetworks.In(v))
 	for _, text := range a.EngineURLs {
@@ -34,9 +30,6 @@ func ValidateEngineURLs(v fsm.View, a *fsm.Application) error {
 			return fmt.Errorf("engine URL %q: %w", text, err)
 		case seen[u.Host]:
 			return fmt.Errorf("engine URL %q: its address is listed twice", text)
-		case shared && v.FeatureLevel() < fsm.LevelSharedEngines:
-			return fmt.Errorf("engine URL %q is not on loopback, so it names one machine: choose the one node that forwards to it, "+
-				"with --node or engine_nodes, and no tag, or upgrade usher on every node so that all can", text)
 		case shared && addr.IsUnspecified():
 			return fmt.Errorf("engine URL %q names no machine: use 127.0.0.1 for an engine on each node, or the server's address", text)
 		}

@@ -11,19 +11,9 @@ import (
 
 const noticeSenseScope = "sessions of Qlik Sense"
 
-// levelSenseScope is the feature level from which keepsOneSession applies. Doors that disagreed about the scope during an upgrade
-// would send Qlik Sense different cookies for one browser.
-const levelSenseScope = 11
-
 func isSense(v fsm.View) bool {
 	return presets.IsSense(fsm.EngineDriver.In(v), fsm.DoorDocumentPatterns.In(v)...)
 }
-
-// keepsOneSession reports whether a browser keeps one session for all documents although the strategy is loaded-document, which
-// normally overrides session.scope. This applies to Qlik Sense, which allows a user only five sessions, and ties each WebSocket to a
-// token that is fetched from a URL without an app. One session is enough, because Sense's proxy reaches all engines, and usher's
-// load-balancing hook places each app. v must be the application's view.
-func keepsOneSession(v fsm.View) bool { return isSense(v) && v.FeatureLevel() >= levelSenseScope }
 
 // senseWarning returns a warning for the first application that gives each Qlik Sense app its own session.
 func senseWarning(v fsm.View) []Warning {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -173,7 +172,9 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 		ShutdownGrace:  fsm.DoorShutdownGrace.In(v),
 	}
 	// This strategy may place one browser's documents on different engines, so each document needs its own session.
-	if strategy.Needs().Document && !keepsOneSession(v) {
+	// Qlik Sense allows a user only five sessions, and ties each WebSocket to a token that is fetched from a URL without an app. One
+	// session is enough, because Sense's proxy reaches all engines, and usher's load-balancing hook places each app.
+	if strategy.Needs().Document && !isSense(v) {
 		s.Session.Scope = door.ScopeDocument
 	}
 	if s.Session.IdleByDocument, err = limitsOf(v, a, fsm.SessionIdleTimeoutByDocument, s.Session.Names); err != nil {
@@ -209,9 +210,6 @@ func limitsOf(v fsm.View, a *fsm.Application, key fsm.ListKey, names document.Na
 	}
 	return documentLimits(string(key), key.In(v), names, before)
 }
-
-// limitInDays matches a list of per-document limits in which a duration has days.
-var limitInDays = regexp.MustCompile(`=\s*[0-9.]+d[^=,]*(,|$)`)
 
 // documentLimits parses PATTERN=DURATION entries. Durations have the same range as the corresponding setting for all documents.
 // before is a prefix of document keys that the patterns may omit.
@@ -406,10 +404,6 @@ func ValidateSettingIn(v fsm.View, key, value string) error {
 			Code:    fsm.CodeInvalid,
 			Message: fmt.Sprintf("setting %s: there is no provider %.64q: add it with usher provider add", key, name),
 		}
-	}
-	// Every door parses these lists itself, and doors below level 11 do not understand days.
-	if v.FeatureLevel() < 11 && strings.HasSuffix(key, "_by_document") && limitInDays.MatchString(value) {
-		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: use hours instead of days until every node is upgraded", key)}
 	}
 	if key != allowNetworks {
 		return nil

@@ -342,24 +342,22 @@ func TestStuckReplicaRulesOutOnlyTasksThatUseItsOldestMissingChange(t *testing.T
 }
 
 func TestReloadOfADeployedAppRunsOnEveryEngine(t *testing.T) {
-	for level, parts := range map[uint32]int{fsm.LevelSteadyRuns - 1: 1, fsm.LevelSteadyRuns: 3} {
-		bubble(t, func(t *testing.T) {
-			c := newClusterAt(t, 3, level)
-			library := c.must(&fsm.PutLibrary{Name: "apps", Copies: 1, Least: 1}).Revision
-			disk := c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: library, Disk: make([]byte, 16), Folder: "/apps"}).Revision
-			c.must(&fsm.PublishFiles{Library: "apps", Publication: c.staged(library, []uint64{disk}, "sales/app.R")})
-			for _, name := range []string{"sales", "other"} {
-				task := one(name)
-				task.Document = name
-				c.put(task)
-			}
-			c.lead(c.nodes[0])
-			time.Sleep(time.Minute)
-			if app, other := len(c.launches("sales")), len(c.launches("other")); app != parts || other != 1 {
-				t.Errorf("at level %d, the app is reloaded %d times and another document %d times, want %d and 1", level, app, other, parts)
-			}
-		})
-	}
+	bubble(t, func(t *testing.T) {
+		c := newClusterAt(t, 3, fsm.StartLevel)
+		library := c.must(&fsm.PutLibrary{Name: "apps", Copies: 1, Least: 1}).Revision
+		disk := c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: library, Disk: make([]byte, 16), Folder: "/apps"}).Revision
+		c.must(&fsm.PublishFiles{Library: "apps", Publication: c.staged(library, []uint64{disk}, "sales/app.R")})
+		for _, name := range []string{"sales", "other"} {
+			task := one(name)
+			task.Document = name
+			c.put(task)
+		}
+		c.lead(c.nodes[0])
+		time.Sleep(time.Minute)
+		if app, other := len(c.launches("sales")), len(c.launches("other")); app != 3 || other != 1 {
+			t.Errorf("the app is reloaded %d times and another document %d times, want 3 and 1", app, other)
+		}
+	})
 }
 
 func TestRunTriesAnotherNodeBeforeItWaitsLongForItsFiles(t *testing.T) {

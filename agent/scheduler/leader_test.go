@@ -436,7 +436,6 @@ func (o *outage) work() time.Time {
 			Recorded: func(id fsm.OccurrenceID) bool { return v.Occurrence(id) != nil },
 			Times:    func(t *fsm.Task) times { return newScheduleCache().get(t) },
 			Ended:    func(task string) time.Time { return lastEnd(v.Occurrences(task)) },
-			Cancels:  true,
 		})
 		if len(d.Batches) == 0 {
 			return earliest(next, d.Next)

@@ -16,18 +16,16 @@ import (
 
 func TestRunOutlivesALostQuorumOnlyOnANodeInEveryQuorum(t *testing.T) {
 	for name, tt := range map[string]struct {
-		level          uint32
 		atStart, later bool
 		attempts       int
 	}{
-		"in every quorum":    {fsm.FeatureLevel, true, true, 1},
-		"one of three":       {fsm.FeatureLevel, false, false, 2},
-		"a third node joins": {fsm.FeatureLevel, true, false, 2},
-		"during an upgrade":  {12, true, true, 2},
+		"in every quorum":    {true, true, 1},
+		"one of three":       {false, false, 2},
+		"a third node joins": {true, false, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				c := newClusterAt(t, 2, tt.level)
+				c := newClusterAt(t, 2, fsm.FeatureLevel)
 				m := c.nodes[0]
 				m.work = busyFor(10 * time.Minute)
 				m.inEveryQuorum.Store(tt.atStart)

@@ -137,20 +137,6 @@ func TestClaimRacingWithPauseOrDrainIsNotStarted(t *testing.T) {
 	}
 }
 
-// A central node of an earlier release claims waiting runs during a pause, and declares a run lost if its claims are never started.
-// Below feature level 10, workers must therefore start such claims.
-func TestWorkerStartsClaimedRunDespitePauseAtFeatureLevel9(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newClusterAt(t, 1, 9)
-		c.put(triggered("t", "external"))
-		c.must(&fsm.RequestRun{Task: "t"})
-		c.must(pauses["all"]("t", true))
-		c.must(&fsm.ClaimOccurrence{OccurrenceID: c.occurrences("t")[0].ID(), Attempt: 1, Node: nodeName(0), Engine: "builtin"})
-		time.Sleep(time.Minute)
-		c.expect("t", fsm.OccurrenceSucceeded)
-	})
-}
-
 // These tests repeat situations that users of other schedulers have reported.
 
 // Kubernetes CronJob: an edit to a time that has just passed starts the job at once.

@@ -32,7 +32,6 @@ func roundAt(seconds int) *roundBuilder {
 		Times:    func(t *fsm.Task) times { return newScheduleCache().get(t) },
 		Recorded: func(fsm.OccurrenceID) bool { return false },
 		Ended:    func(string) time.Time { return time.Time{} },
-		Cancels:  true,
 	}}
 	return s.node("a", peer.StatusAlive).node("b", peer.StatusAlive)
 }

@@ -10,23 +10,21 @@ import (
 
 func TestSecondTaskWaitsForALongOneOnlyIfTheyShareASlot(t *testing.T) {
 	for _, tt := range []struct {
-		level                 uint32
 		tasks, settings, want string
 	}{
-		{13, "call call", "parallel_commands=64", "0s"},
-		{13, "reload call", "parallel_commands=1", "0s"},
-		{13, "call reload", "parallel_commands=1", "0s"},
-		{13, "reload reload", "parallel_commands=64", "31m0s"},
-		{13, "call call", "parallel_commands=1", "31m0s"},
-		{13, "reload call", "parallel_commands=64 parallel=1", "31m0s"},
-		{13, "call call", "", "31m0s"},
-		{13, "call call", "queue_limit=30m", "waited 30m0s: all eligible nodes are busy; see scheduler.parallel_commands"},
-		{13, "call call", "queue_limit=30m parallel=1", "waited 30m0s: all eligible nodes are busy; see scheduler.parallel"},
-		{12, "reload reload", "", "waited 30m0s: all eligible nodes are busy; see scheduler.parallel"},
+		{"call call", "parallel_commands=64", "0s"},
+		{"reload call", "parallel_commands=1", "0s"},
+		{"call reload", "parallel_commands=1", "0s"},
+		{"reload reload", "parallel_commands=64", "31m0s"},
+		{"call call", "parallel_commands=1", "31m0s"},
+		{"reload call", "parallel_commands=64 parallel=1", "31m0s"},
+		{"call call", "", "31m0s"},
+		{"call call", "queue_limit=30m", "waited 30m0s: all eligible nodes are busy; see scheduler.parallel_commands"},
+		{"call call", "queue_limit=30m parallel=1", "waited 30m0s: all eligible nodes are busy; see scheduler.parallel"},
 	} {
 		t.Run(tt.tasks+" "+tt.settings, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				c := newClusterAt(t, 1, tt.level)
+				c := newClusterAt(t, 1, fsm.StartLevel)
 				c.nodes[0].work = busyFor(32 * time.Minute)
 				for setting := range strings.FieldsSeq(tt.settings) {
 					key, value, _ := strings.Cut(setting, "=")
@@ -58,7 +56,7 @@ func TestSecondTaskWaitsForALongOneOnlyIfTheyShareASlot(t *testing.T) {
 func TestReloadThatWaitsForAnAppsUsersDelaysNoOtherTask(t *testing.T) {
 	for hasData, want := range map[bool]int{true: 1, false: 0} {
 		bubble(t, func(t *testing.T) {
-			c := newClusterAt(t, 1, fsm.LevelSteadyRuns)
+			c := newClusterAt(t, 1, fsm.StartLevel)
 			c.nodes[0].work = busyFor(32 * time.Minute)
 			library := c.must(&fsm.PutLibrary{Name: "apps", Mode: fsm.ModePublish, Copies: 1, Least: 1}).Revision
 			disk := c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: library, Disk: make([]byte, 16), Folder: "/apps"}).Revision

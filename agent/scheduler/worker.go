@@ -116,10 +116,6 @@ func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 	}
 }
 
-// levelLeaderHoldsRuns is the feature level from which every leader holds back pending runs during a pause. Older leaders claim such
-// runs repeatedly, and would declare them lost if the node did not start them.
-const levelLeaderHoldsRuns = 10
-
 // mayStart reports whether this node should start an attempt that the central node has assigned to it (a claim). The central node
 // may have decided just before a pause, drain or shutdown, or before it knew the node's programs. A claim that is not started
 // expires, and does not count as an attempt.
@@ -137,7 +133,7 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 		return false
 	}
 	why, since := pauseOfAll(v)
-	if pauseHolds(t, o, why != "", since) && v.FeatureLevel() >= levelLeaderHoldsRuns {
+	if pauseHolds(t, o, why != "", since) {
 		return false
 	}
 	return t.Program == "" || w.cfg.Programs != nil && slices.Contains(w.cfg.Programs(), t.Program)
@@ -265,10 +261,7 @@ const (
 // run starts the attempt, runs it under its lease, and records how it ended.
 func (j *job) run(ctx context.Context) jobState {
 	sent := time.Now() // leases count elapsed time, whatever the wall clock does
-	ends := sent.Add(fsm.LeaseAbort)
-	if j.cfg.Store.View().FeatureLevel() >= fsm.LevelSteadyRuns { // The level never falls, so the start will extend the lease.
-		ends = ends.Add(fsm.LeaseGrace)
-	}
+	ends := sent.Add(fsm.LeaseAbort + fsm.LeaseGrace)
 	err := j.propose(ctx, &fsm.StartOccurrence{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self})
 	switch {
 	case refusal(err) != nil:
@@ -449,23 +442,18 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 	}
 	pause := renewalPause(time.Since(sent))
 	// A longer lease never follows a shorter one, because the shorter one's renewal might arrive late and end it.
-	extends := j.mayExtend()
-	toTimeout := extends && j.inEveryQuorum()
+	toTimeout := j.inEveryQuorum()
 	if toTimeout {
 		pause = min(pause, extendAfter)
 	}
 	for cadence.Sleep(ctx, pause) == nil {
 		at := time.Now()
-		lasts := fsm.LeaseAbort
-		var renewal fsm.Command = &fsm.RenewOccurrence{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self}
-		if extends {
-			by := fsm.LeaseGrace
-			if toTimeout = toTimeout && j.inEveryQuorum(); toTimeout {
-				by = max(by, j.Timeout-at.Sub(sent))
-			}
-			renewal = &fsm.ExtendLease{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self, By: by}
-			lasts += by
+		by := fsm.LeaseGrace
+		if toTimeout = toTimeout && j.inEveryQuorum(); toTimeout {
+			by = max(by, j.Timeout-at.Sub(sent))
 		}
+		renewal := &fsm.ExtendLease{OccurrenceID: j.id, Fence: j.Fence, Node: j.cfg.Self, By: by}
+		lasts := fsm.LeaseAbort + by
 		if at.Add(lasts).Before(deadline) { // A shorter lease may take effect even if it is not acknowledged.
 			moveDeadline(at.Add(lasts))
 		}
@@ -487,11 +475,6 @@ func (j *job) renewLease(ctx context.Context, cancel context.CancelCauseFunc, se
 			pause = renewRetryDelay
 		}
 	}
-}
-
-// mayExtend reports whether all nodes respect the extension of a lease.
-func (j *job) mayExtend() bool {
-	return j.cfg.Store.View().FeatureLevel() >= fsm.KindExtendLease.Level()
 }
 
 // inEveryQuorum reports whether the job should survive any loss of the quorum, because no other node could take it over then.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -73,28 +72,6 @@ func TestAccessLogSearchSkipsRecordsOlderThanAFullPage(t *testing.T) {
 		}
 		if newest.add(rows); newest.since(asked).Unix() != step.since {
 			t.Errorf("since after adding %v = %d, want %d", step.answer, newest.since(asked).Unix(), step.since)
-		}
-	}
-}
-
-// While some node does not know the command IssueToken, a token is created with the older CreateToken, unless the token needs a newer
-// feature. Once all nodes are upgraded, IssueToken is always used.
-func TestTokensUseTheOldCommandDuringAnUpgrade(t *testing.T) {
-	old := &fsm.Cluster{FeatureLevel: fsm.KindIssueToken.Level() - 1}
-	for _, c := range []struct {
-		cmd  fsm.IssueToken
-		want fsm.Kind
-	}{
-		{fsm.IssueToken{Role: fsm.RoleOperator}, fsm.KindCreateToken}, {fsm.IssueToken{Role: "root"}, fsm.KindCreateToken},
-		{fsm.IssueToken{Role: fsm.RoleRunner}, fsm.KindIssueToken},
-		{fsm.IssueToken{Role: fsm.RoleViewer, Tags: []string{"a"}}, fsm.KindIssueToken},
-		{fsm.IssueToken{Replaces: "x"}, fsm.KindIssueToken},
-	} {
-		if got := fsm.KindOf(compatibleCommand(old, &c.cmd)); got != c.want {
-			t.Errorf("compatibleCommand(%+v) at the old level = %s, want %s", c.cmd, got, c.want)
-		}
-		if got := fsm.KindOf(compatibleCommand(&fsm.Cluster{FeatureLevel: fsm.FeatureLevel}, &c.cmd)); got != fsm.KindIssueToken {
-			t.Errorf("compatibleCommand(%+v) at the newest level = %s, want IssueToken", c.cmd, got)
 		}
 	}
 }

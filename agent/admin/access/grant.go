@@ -133,11 +133,8 @@ func CheckNewGrant(v fsm.View, name string, in api.GrantSpec) error {
 // defaultReach returns the reach of a grant for paths whose request names none. Older programs do not know the field, so it must keep
 // its stored value.
 func defaultReach(v fsm.View, name string) string {
-	switch old := v.Grant(name); {
-	case old != nil && old.Path != "":
+	if old := v.Grant(name); old != nil && old.Path != "" {
 		return old.Reach
-	case v.FeatureLevel() < fsm.LevelReach:
-		return ""
 	}
 	return fsm.ReachPath
 }

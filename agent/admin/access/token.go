@@ -204,7 +204,7 @@ func (h *handlers) issueToken(c *rest.Call, cmd *fsm.IssueToken, ttl time.Durati
 	}
 	hash := tok.Hash()
 	cmd.ID, cmd.Hash = tok.ID(), hash[:]
-	res, err := c.Propose(compatibleCommand(c.Backend().View().Cluster(), cmd))
+	res, err := c.Propose(cmd)
 	if err != nil {
 		return api.NewToken{}, err
 	}
@@ -230,20 +230,6 @@ func tokenLifetime(ttl api.Duration, never bool) (time.Duration, error) {
 		return defaultTokenTTL, nil
 	}
 	return ttl.D(), nil
-}
-
-// compatibleCommand returns the older form of the command if some nodes may not know the new form and the token needs no newer
-// feature.
-func compatibleCommand(cluster *fsm.Cluster, c *fsm.IssueToken) fsm.Command {
-	if cluster == nil || cluster.FeatureLevel >= fsm.KindIssueToken.Level() || c.Replaces != "" ||
-		len(c.Documents)+len(c.Tags)+len(c.Tasks) > 0 {
-		return c
-	}
-	switch c.Role {
-	case fsm.RoleRunner, fsm.RoleScheduler, fsm.RoleLicense, fsm.RoleAuthor:
-		return c
-	}
-	return &fsm.CreateToken{ID: c.ID, Name: c.Name, Hash: c.Hash, Role: c.Role, Expires: c.Expires}
 }
 
 // secretShownBefore returns the problem for a repeated request to create a token. The token from the first request remains valid,

@@ -9,7 +9,6 @@ import (
 	"encoding/hex"
 	"encoding/pem"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -186,20 +185,8 @@ func (h *handlers) rotateAuthority(c *rest.Call, _ api.Nothing) (api.Authority, 
 	if err := checkRotation(h.Overview.State(c.Backend().View())); err != nil {
 		return api.Authority{}, err
 	}
-	started, err := c.Propose(&fsm.ReplaceCA{})
-	if err != nil {
+	if _, err := c.Propose(&fsm.ReplaceCA{}); err != nil {
 		return api.Authority{}, err
-	}
-	// Below feature level 10, ReplaceCA leaves join tokens valid, so revoke them here. These proposals must not carry the request's
-	// Idempotency-Key, which would make them repeats of ReplaceCA.
-	for _, t := range c.View.JoinTokens() {
-		if t.Revoked != 0 || t.Created > started.Revision {
-			continue
-		}
-		p := fsm.Proposal{Known: c.View.Revision(), Actor: c.Caller.Actor(c.Self()), Command: &fsm.RevokeJoinToken{ID: t.ID}}
-		if _, err := c.AwaitApplied(c.Backend().Apply(c.ContextWithCredential(), p)); err != nil {
-			return api.Authority{}, fmt.Errorf("the replacement has begun, but join token %s could not be revoked: %w", t.ID, err)
-		}
 	}
 	return authorityOf(c.View)
 }

@@ -102,14 +102,8 @@ func (d Deps) CheckSetting(c *rest.Call, key, value string) error {
 		return rest.Invalid(err.Error(), "")
 	}
 	if key == grant.SettingRoles {
-		entries, err := grant.Operators(canon)
-		if err != nil {
+		if _, err := grant.Operators(canon); err != nil {
 			return rest.Invalid(err.Error(), "")
-		}
-		hasLocal := slices.ContainsFunc(entries, func(o grant.Operator) bool { return o.IsLocal })
-		if hasLocal && c.Backend().View().FeatureLevel() < fsm.LevelLocalRoles { // Older nodes would ignore the entry.
-			return rest.Invalid(fmt.Sprintf("%s: local:NAME=ROLE needs feature level %d", key, fsm.LevelLocalRoles),
-				"upgrade all nodes, or use user:NAME=ROLE")
 		}
 	}
 	if key == fsm.SettingClosed && strings.Trim(canon, "abcdefghijklmnopqrstuvwxyz0123456789-.*?,") != "" {

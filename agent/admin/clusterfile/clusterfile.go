@@ -73,10 +73,6 @@ func (h *handlers) applyOnce(c *rest.Call, in api.ClusterApply) (api.ClusterPlan
 	if err != nil {
 		return api.ClusterPlan{}, err
 	}
-	if v.FeatureLevel() < fsm.KindCommitTransaction.Level() {
-		return api.ClusterPlan{}, rest.NewProblem(http.StatusConflict, api.CodeConflict,
-			"some nodes run a version of usher that cannot apply a cluster file", "upgrade usher on every node first")
-	}
 	p := h.newPlanner(c, v, in)
 	out, err := p.plan()
 	if fault, ok := errors.AsType[*yamlfile.Error](err); ok {

@@ -156,10 +156,7 @@ func putProvider(p *planner, name string, in providerEntry) error {
 }
 
 func libraryOf(v fsm.View, l *fsm.Library) any {
-	var keep *api.Duration
-	if v.FeatureLevel() >= fsm.KindPutExpiringLibrary.Level() { // Even 0 is listed, because a new library has another default.
-		keep = new(api.Duration(v.Retention(l).KeepDeleted))
-	}
+	keep := new(api.Duration(v.Retention(l).KeepDeleted)) // Even 0 is listed, because a new library has another default.
 	return api.LibrarySpec{
 		Mode: l.Mode, Copies: &l.Copies, Least: &l.Least, Quota: l.Quota, Tags: l.Nodes, Ignore: l.Ignore,
 		OneWriter: v.OneWriterPatterns(l.ID()), KeepDeleted: keep,

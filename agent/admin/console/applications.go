@@ -99,10 +99,7 @@ func checked(on bool) string {
 // presetSettings returns the settings that the form of a new application selects.
 func (v *request) presetSettings(form url.Values) map[string]string {
 	out := map[string]string{}
-	maps.Copy(out, presets.DropNew(presets.All()[form.Get("preset")], func() uint32 {
-		cluster, _ := v.api.Cluster(v.ctx()) // if the API fails, saving the application reports that
-		return cluster.FeatureLevel
-	}))
+	maps.Copy(out, presets.All()[form.Get("preset")])
 	if identity := form.Get("identity"); identity != "" {
 		out[string(fsm.EngineIdentity)] = identity
 	}

@@ -130,12 +130,8 @@ func grantDialog(v *request) (*dialog, error) {
 	return q, err
 }
 
-// reachField returns the field for the reach of a grant, unless the cluster cannot record one yet.
+// reachField returns the field for the reach of a grant.
 func (v *request) reachField(g api.GrantSpec) []field {
-	cluster, err := v.api.Cluster(v.ctx())
-	if err != nil || cluster.FeatureLevel < fsm.LevelReach { // Without the field, the API chooses the reach.
-		return nil
-	}
 	f := field{Name: "reach", Label: v.T("A grant for paths opens"), Kind: "select", Value: g.Reach, Options: []option{
 		{fsm.ReachPath, v.T("only these paths")}, {fsm.ReachApplication, v.T("also the addresses that no grant names, such as shared images")},
 	}}

@@ -2,7 +2,6 @@ package console
 
 import (
 	"cmp"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -49,10 +48,6 @@ func people(v *request) (*pageModel, error) {
 func (v *request) administrators() ([]table, error) {
 	const key = "sign_in.roles"
 	s, err := v.api.Setting(v.ctx(), key)
-	// The setting does not exist while some nodes run an older version, so there is nothing to show.
-	if hasStatus(err, http.StatusNotFound) {
-		return nil, nil
-	}
 	t := table{
 		Title: v.T("Roles"), Note: v.T("for console access with single sign-on"), Of: v.T("Users and groups"),
 		Head:    []string{v.T("Role")},

@@ -148,7 +148,7 @@ type stoppedApp string
 // whileStopped stops those of some apps that have a home, waits until their data is published, and calls change. The apps' requests wait
 // until it returns. Calls can be nested.
 func (h *handlers) whileStopped(c *rest.Call, row *fsm.Library, names []string, report progressFunc, change func() error) error {
-	if v := c.Backend().View(); len(names) == 0 || v.FeatureLevel() < fsm.LevelPauses {
+	if len(names) == 0 {
 		return change()
 	}
 	outer := c.Ctx

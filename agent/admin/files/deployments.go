@@ -52,11 +52,11 @@ func Deployments(v fsm.View, app string, limit int) (out []api.Deployment) {
 	return out
 }
 
-// RecordDeployment proposes r in this node's name, unless the cluster cannot record deployments yet, or knows this already.
+// RecordDeployment proposes r in this node's name, unless the cluster knows this already.
 func RecordDeployment(c *rest.Call, v fsm.View, r fsm.RecordDeployment) error {
 	all := v.Deployments(r.App)
 	known := len(all) > 0 && r.Keep == 0 && (r.Result == "" || all[0].Result == r.Result || all[0].Result == fsm.DeploymentStarted)
-	if known || v.FeatureLevel() < fsm.KindRecordDeployment.Level() {
+	if known {
 		return nil
 	}
 	r.Node = string(c.Self())

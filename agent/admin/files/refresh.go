@@ -3,7 +3,6 @@ package files
 import (
 	"io"
 	"math"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -82,10 +81,6 @@ func (h *handlers) refreshIn(c *rest.Call, row *fsm.Library, app string, setting
 		return off, nil
 	}
 
-	if v.FeatureLevel() < fsm.LevelRefresh {
-		return off, rest.NewProblem(http.StatusConflict, api.CodeConflict,
-			"app "+app+": refresh in "+appSettings+" needs a newer usher on all nodes; nothing was changed", "finish the upgrade first")
-	}
 	r.Engine = h.RefreshEngine(c)
 	return r, nil
 }

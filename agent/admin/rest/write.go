@@ -168,9 +168,7 @@ func (c *Call) Proposal(cmd fsm.Command) (fsm.Proposal, error) {
 	// The actor is part of the ID, so that one caller's key never returns another caller's result.
 	sum := sha256.Sum256([]byte(p.Actor.String() + "\x00" + key))
 	copy(p.ID[:], sum[:])
-	if v.FeatureLevel() >= fsm.LevelKeys {
-		p.Known |= fsm.WithKey
-	}
+	p.Known |= fsm.WithKey
 	return p, nil
 }
 
@@ -335,7 +333,7 @@ func (c *Call) guardAccess(cmd fsm.Command, widens []api.Widening) error {
 		if row := before.SettingRow(fsm.SettingClosed); row != nil {
 			set.If = fsm.Match(row.Modified)
 		}
-		// During an upgrade the cluster may not know the setting yet. The caller must then consent to the wider access instead.
+		// If the setting cannot hold these patterns, the caller must consent to the wider access instead.
 		if closed, err := before.Preview(set, cmd); err == nil {
 			after, closing = closed, set
 		}

@@ -46,9 +46,6 @@ func listAppSecrets(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.
 	return rest.ListOf(w, v.Secrets(fsm.AppSecret(app, "")), variableOf, appSecretOf), nil
 }
 
-// levelSecretLines is the feature level from which an app's secret can have line breaks. Earlier releases would not hide it in the log.
-const levelSecretLines = 15
-
 // putAppSecret also accepts an app that does not exist yet, which may need the secret for its first start.
 func (h *handlers) putAppSecret(c *rest.Call, in api.SecretValue) (none api.Secret, err error) {
 	cmd := &fsm.SetAppSecret{App: c.Request.PathValue("app"), Variable: c.Request.PathValue("name"), If: c.Condition.Match}
@@ -57,9 +54,6 @@ func (h *handlers) putAppSecret(c *rest.Call, in api.SecretValue) (none api.Secr
 	}
 	if len(in.Value) == 0 || len(in.Value) > fsm.MaxSecretBytes || strings.Contains(in.Value, "\x00") {
 		return none, rest.Invalid(fmt.Sprintf("a secret must be text of 1 to %d bytes", fsm.MaxSecretBytes), "")
-	}
-	if strings.ContainsAny(in.Value, "\r\n") && c.Backend().View().FeatureLevel() < levelSecretLines {
-		return none, rest.Invalid("a secret must be one line until all nodes are upgraded", "upgrade them, or encode the value in base64")
 	}
 
 	name := fsm.AppSecret(cmd.App, cmd.Variable)

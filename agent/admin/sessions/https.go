@@ -69,7 +69,7 @@ func (h *handlers) addHTTPSForSignIn(v fsm.View, row *fsm.Application, now time.
 		return
 	}
 	after, err := v.Preview(&fsm.PutApplication{Application: *row})
-	if err != nil || after.FeatureLevel() < fsm.LevelIntranet {
+	if err != nil {
 		return
 	}
 	a := after.Application(row.Name)

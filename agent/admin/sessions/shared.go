@@ -47,7 +47,7 @@ func onlyRoute(all []routes.Route) string {
 
 // tiedWarning returns a warning if an application ties servers on other machines to one node, and otherwise nil.
 func tiedWarning(v fsm.View, a *fsm.Application) *api.Warning {
-	if len(a.EngineNodes) != 1 || len(a.SharedURLs) > 0 || v.FeatureLevel() < fsm.LevelSharedEngines {
+	if len(a.EngineNodes) != 1 || len(a.SharedURLs) > 0 {
 		return nil
 	}
 	nodes := v.Nodes()

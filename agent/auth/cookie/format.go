@@ -33,11 +33,14 @@ type Token struct {
 	Engine  peer.EngineID
 	Issued  time.Time // whole seconds
 	Moves   uint32    // how often the session has moved; the newest cookie has the highest count
-	User    User      // 0 if the session is anonymous or the cookie has version 2
+	User    User      // 0 if the session is anonymous
 }
 
 // Excludes reports whether the cookie names a user other than u.
 func (t Token) Excludes(u User) bool { return t.User != 0 && t.User != u }
+
+// Lacks reports whether the cookie should be sealed again, because it names no user and u is not anonymous.
+func (t Token) Lacks(u User) bool { return t.User == 0 && u != 0 }
 
 // User is the hash of a user's name, or 0 for an anonymous user.
 type User uint64
@@ -51,63 +54,33 @@ func UserOf(name []byte) User {
 	return User(binary.BigEndian.Uint64(sum[:]) | 1)
 }
 
-// userLevel is the feature level from which cookies name their users.
-const userLevel = 11
-
-// format is one version of the payload encoding.
-type format struct {
-	version byte
-	level   uint32 // lowest feature level at which this version is issued
-	encode  func(t Token) []byte
-	decode  func(plain []byte) (Token, bool)
-}
-
-// formats returns all supported versions, oldest first.
-func formats() []format {
-	return []format{{version: 2, encode: encode2, decode: decode2}, {version: 3, level: userLevel, encode: encode3, decode: decode3}}
-}
+// version is the first byte of every cookie.
+const version = 3
 
 // additionalData returns the data that is authenticated along with the token (RFC 5116): the version byte and the cookie's name.
-// Version 2, the first one, omits the version byte. No name starts with such a byte, so versions cannot be confused.
-func (f *format) additionalData(name string) []byte {
-	if f.version == 2 {
-		return []byte(name)
-	}
-	return append([]byte{f.version}, name...)
-}
+func additionalData(name string) []byte { return append([]byte{version}, name...) }
 
-const fixed2 = 16 + 8 + 4 // bytes in front of the engine ID
+const fixedLen = 8 + 16 + 8 + 4 // bytes in front of the engine ID
 
-func encode2(t Token) []byte {
-	b := make([]byte, 0, fixed2+len(t.Engine))
+func encode(t Token) []byte {
+	b := make([]byte, 0, fixedLen+len(t.Engine))
+	b = binary.BigEndian.AppendUint64(b, uint64(t.User))
 	b = append(b, t.Session[:]...)
 	b = binary.BigEndian.AppendUint64(b, uint64(t.Issued.Unix()))
 	b = binary.BigEndian.AppendUint32(b, t.Moves)
 	return append(b, t.Engine...)
 }
 
-func decode2(b []byte) (Token, bool) {
-	if len(b) < fixed2 {
+func decode(b []byte) (Token, bool) {
+	if len(b) < fixedLen {
 		return Token{}, false
 	}
 	t := Token{
-		Session: [16]byte(b[:16]),
-		Issued:  time.Unix(int64(binary.BigEndian.Uint64(b[16:])), 0),
-		Moves:   binary.BigEndian.Uint32(b[24:]),
-		Engine:  peer.EngineID(b[fixed2:]),
+		User:    User(binary.BigEndian.Uint64(b)),
+		Session: [16]byte(b[8:24]),
+		Issued:  time.Unix(int64(binary.BigEndian.Uint64(b[24:])), 0),
+		Moves:   binary.BigEndian.Uint32(b[32:]),
+		Engine:  peer.EngineID(b[fixedLen:]),
 	}
 	return t, t.Engine.Valid()
-}
-
-func encode3(t Token) []byte {
-	return append(binary.BigEndian.AppendUint64(nil, uint64(t.User)), encode2(t)...)
-}
-
-func decode3(b []byte) (Token, bool) {
-	if len(b) < 8 {
-		return Token{}, false
-	}
-	t, ok := decode2(b[8:])
-	t.User = User(binary.BigEndian.Uint64(b))
-	return t, ok
 }

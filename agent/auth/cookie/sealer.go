@@ -35,20 +35,18 @@ var (
 
 // Sealer seals and opens tokens. It is safe for concurrent use; make one with New.
 type Sealer struct {
-	keys    func() []Key
-	level   func() uint32
-	random  io.Reader
-	formats []format
+	keys   func() []Key
+	random io.Reader
 
 	mu   sync.Mutex
 	ring []Key         // the keys from which aead was built
 	aead []cipher.AEAD // one per key
 }
 
-// New returns a Sealer. The first of keys is used for sealing, and all are accepted for opening. level returns the cluster's
-// feature level. Both functions are called on every use and must be cheap.
-func New(keys func() []Key, level func() uint32, random io.Reader) *Sealer {
-	return &Sealer{keys: keys, level: level, random: random, formats: formats()}
+// New returns a Sealer. The first of keys is used for sealing, and all are accepted for opening. keys is called on every use,
+// and must be cheap.
+func New(keys func() []Key, random io.Reader) *Sealer {
+	return &Sealer{keys: keys, random: random}
 }
 
 // Ready reports whether there is a key.
@@ -75,21 +73,6 @@ func (s *Sealer) current() ([]Key, []cipher.AEAD, error) {
 	return s.ring, s.aead, nil
 }
 
-// newest returns the newest format that the cluster's feature level allows.
-func (s *Sealer) newest() *format {
-	f, level := &s.formats[0], s.level()
-	for i := range s.formats {
-		if s.formats[i].level <= level {
-			f = &s.formats[i]
-		}
-	}
-	return f
-}
-
-// Lacks reports whether the cookie should be sealed again to add its user. That is the case if t names no user, u is not anonymous,
-// and the cluster's feature level allows cookies that name a user.
-func (s *Sealer) Lacks(t Token, u User) bool { return t.User == 0 && u != 0 && s.level() >= userLevel }
-
 // Seal encrypts t and returns the value for the cookie with the given name.
 func (s *Sealer) Seal(name string, t Token) (string, error) {
 	ring, aeads, err := s.current()
@@ -99,14 +82,13 @@ func (s *Sealer) Seal(name string, t Token) (string, error) {
 	if len(ring) == 0 {
 		return "", errNoKeys
 	}
-	f := s.newest()
 	b := make([]byte, headLen+nonceLen, maxText)
-	b[0] = f.version
+	b[0] = version
 	binary.BigEndian.PutUint64(b[1:], ring[0].ID)
 	if _, err := io.ReadFull(s.random, b[headLen:]); err != nil {
 		return "", fmt.Errorf("generate nonce: %w", err)
 	}
-	b = aeads[0].Seal(b, b[headLen:], f.encode(t), f.additionalData(name))
+	b = aeads[0].Seal(b, b[headLen:], encode(t), additionalData(name))
 	return base64.RawURLEncoding.EncodeToString(b), nil
 }
 
@@ -116,11 +98,7 @@ func (s *Sealer) Open(name, text string) (Token, error) {
 		return Token{}, errForm
 	}
 	b, err := base64.RawURLEncoding.Strict().DecodeString(text)
-	if err != nil || len(b) < headLen+nonceLen+tagLen {
-		return Token{}, errForm
-	}
-	as := slices.IndexFunc(s.formats, func(f format) bool { return f.version == b[0] })
-	if as < 0 {
+	if err != nil || len(b) < headLen+nonceLen+tagLen || b[0] != version {
 		return Token{}, errForm
 	}
 	ring, aeads, err := s.current()
@@ -132,13 +110,12 @@ func (s *Sealer) Open(name, text string) (Token, error) {
 	if at < 0 {
 		return Token{}, errKey
 	}
-	f := &s.formats[as]
 	nonce, sealed := b[headLen:headLen+nonceLen], b[headLen+nonceLen:]
-	plain, err := aeads[at].Open(sealed[:0], nonce, sealed, f.additionalData(name))
+	plain, err := aeads[at].Open(sealed[:0], nonce, sealed, additionalData(name))
 	if err != nil {
 		return Token{}, errSeal
 	}
-	t, ok := f.decode(plain)
+	t, ok := decode(plain)
 	if !ok {
 		return Token{}, errForm
 	}

@@ -36,7 +36,7 @@ type Overreach struct {
 	Text, Next         string
 }
 
-// Overreaches returns all grants that are an Overreach. Below feature level 14 it returns none, because they cannot be changed yet.
+// Overreaches returns all grants that are an Overreach.
 func Overreaches(v fsm.View) (out []Overreach) {
 	undecided := map[string]bool{}
 	for _, g := range v.Grants() {
@@ -44,7 +44,7 @@ func Overreaches(v fsm.View) (out []Overreach) {
 	}
 	for _, a := range v.DefaultAndApplications() {
 		name := fsm.ApplicationName(a)
-		if undecided[name] && v.FeatureLevel() >= fsm.LevelReach {
+		if undecided[name] {
 			out = append(out, policyOf(v, a).overreaches()...)
 		}
 	}

@@ -105,7 +105,7 @@ func TestSealedValueOpensOnlyAsItsOwnKind(t *testing.T) {
 			}
 		}
 	}
-	session, err := cookie.New(func() []cookie.Key { return []cookie.Key{key(1)} }, func() uint32 { return 9 }, rand.Reader).
+	session, err := cookie.New(func() []cookie.Key { return []cookie.Key{key(1)} }, rand.Reader).
 		Seal("usher", cookie.Token{Engine: "aaaaaaaaaaaaaaaa/app"})
 	testkit.OK(t, err)
 	for _, as := range kinds {

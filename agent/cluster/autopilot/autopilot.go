@@ -312,7 +312,7 @@ const mergeEvery = 10 * time.Second
 // change of user.ignore_case or document.ignore_case, or from a version that normalized names less strictly.
 func (a *Autopilot) mergeSeats(ctx context.Context, view fsm.View) (bool, error) {
 	changed := view.LastChange(fsm.InSeats | fsm.InSettings)
-	if view.FeatureLevel() < fsm.KindMergeSeats.Level() || changed <= a.seatsMerged || a.Now().Sub(a.seatsChecked) < mergeEvery {
+	if changed <= a.seatsMerged || a.Now().Sub(a.seatsChecked) < mergeEvery {
 		return false, nil
 	}
 	a.seatsChecked = a.Now()

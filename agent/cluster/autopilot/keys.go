@@ -109,9 +109,6 @@ func planDataKeys(keys []*fsm.DataKey, secrets []*fsm.Secret, removed []*fsm.Rem
 
 // replaceDataKey takes one step of rotating the data key and re-encrypting the secrets.
 func (a *Autopilot) replaceDataKey(ctx context.Context, view fsm.View) (bool, error) {
-	if view.FeatureLevel() < fsm.KindRemoveDataKey.Level() {
-		return false, nil
-	}
 	keys := view.DataKeys()
 	var cmd fsm.Command
 	switch step := planDataKeys(keys, view.Secrets(""), view.RemovedNodes()); {
@@ -171,7 +168,7 @@ func (a *Autopilot) rotateCookieKeys(ctx context.Context, view fsm.View) (bool, 
 	keys := vault.CookieKeys(view.Secrets(vault.CookieKeyPrefix))
 	add, remove := planCookieKeys(keys, fsm.StampOf(a.store.Now()), a.longestSession(view), vault.LastRemoval(view))
 	switch {
-	case remove != nil && view.FeatureLevel() >= fsm.KindRemoveSecret.Level():
+	case remove != nil:
 		_, err := a.Propose(ctx, &fsm.RemoveSecret{Name: remove.Name, If: remove.At})
 		return true, err
 	case !add:

@@ -83,7 +83,7 @@ func issuerOf(v fsm.View, host string, secure bool) string {
 		return privateIssuer(root)
 	case !secure: // A public CA publishes host names, so the consent to Let's Encrypt covers only the hosts that ask for HTTPS.
 		return ""
-	case PrivateDomain(host) != "" && v.FeatureLevel() >= fsm.LevelIntranet:
+	case PrivateDomain(host) != "":
 		return privatePrefix
 	case certs.Orderable(host):
 		return v.CA()

@@ -193,9 +193,6 @@ func (c *Certificate) renewIfNeeded(ctx context.Context, v fsm.View) error {
 
 // report records this node's certificate and trusted CAs in the replicated state, unless they are recorded already.
 func (c *Certificate) report(ctx context.Context, v fsm.View) {
-	if v.FeatureLevel() < fsm.KindReportCredential.Level() {
-		return
-	}
 	leaf, err := c.Identity.Leaf()
 	if err != nil {
 		return

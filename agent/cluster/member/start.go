@@ -307,7 +307,7 @@ func ReportTokenUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, ti
 // sendUses sends the report if there is anything to report. It returns true if the report was accepted.
 func sendUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, time.Duration) []fsm.Use) bool {
 	v := n.View()
-	if c := v.Cluster(); c == nil || v.Cached() || c.FeatureLevel < fsm.KindNoteUses.Level() {
+	if v.Cluster() == nil || v.Cached() {
 		return false
 	}
 	uses := usesOf(v, usesEvery)

@@ -23,12 +23,9 @@ import (
 // its own series, so one that fails neither stops the others nor loses its older backups.
 const librariesDir = "libraries"
 
-// librariesLevel is the first feature level at which operators can turn these backups off.
-const librariesLevel = 10
-
 // libraries returns the libraries that this node backs up.
 func (s *Saver) libraries(v fsm.View) []*fsm.Library {
-	if s.OpenFile == nil || v.FeatureLevel() < librariesLevel {
+	if s.OpenFile == nil {
 		return nil
 	}
 	var out []*fsm.Library

@@ -11,7 +11,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -110,8 +109,6 @@ type Balancer struct {
 	batcher batcher
 	arbiter arbiter
 	keys    keyCache
-	// untracedAt is when this door last saw a feature level without traces, in Unix nanoseconds; 0 for never.
-	untracedAt atomic.Int64
 }
 
 // New returns a balancer whose calls to other agents end when ctx is done.
@@ -124,9 +121,6 @@ func (lb *Balancer) Sweep(now time.Time) {
 	lb.placer.sweep(now)
 	lb.arbiter.sweep(now)
 	lb.keys.sweep(now)
-	if dir := lb.cfg.Directory(); dir != nil && !dir.HasTraces() {
-		lb.untracedAt.Store(now.UnixNano())
-	}
 }
 
 // Undo forgets the placement of a session that did not open.

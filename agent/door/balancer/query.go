@@ -170,7 +170,7 @@ func (lb *Balancer) refusesKey(ctx context.Context, w Request, e peer.EngineID) 
 func (lb *Balancer) HasEnded(ctx context.Context, b Binding) bool {
 	dir := lb.cfg.Directory()
 	node := lb.cfg.Peers.Route(dir, b.Engine).Node()
-	if !dir.HasTraces() || node == lb.cfg.Self || lb.cfg.Peers.IsLost(dir, node) {
+	if dir == nil || node == lb.cfg.Self || lb.cfg.Peers.IsLost(dir, node) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)

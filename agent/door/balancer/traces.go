@@ -254,9 +254,8 @@ func latest(a, b *session.Found, byUse bool) *session.Found {
 
 // PlaceKey returns the open session of the client key w.Session, or places a new one. It sets s.Name itself.
 //
-// A new session goes to w.Former, or is placed by load. During the time idle after the cluster has begun to use traces, it is placed by
-// its key instead of by load, because the key may have an open session that has no trace yet.
-func (lb *Balancer) PlaceKey(ctx context.Context, w Request, s Search, idle time.Duration) (Binding, *page.Problem) {
+// A new session goes to w.Former, or is placed by load.
+func (lb *Balancer) PlaceKey(ctx context.Context, w Request, s Search) (Binding, *page.Problem) {
 	key := w.Session
 	lb.keys.put(key, keySession{})
 	s.Name = affinity.OfSession(key)
@@ -274,8 +273,8 @@ func (lb *Balancer) PlaceKey(ctx context.Context, w Request, s Search, idle time
 		lb.keys.put(key, found)
 		return found.binding(key), nil
 	}
-	before := lb.untracedAt.Load()
-	if w.byLoad = before == 0 || lb.cfg.Now().UnixNano()-before > int64(idle); f != nil {
+	w.byLoad = true
+	if f != nil {
 		w.Former = FormerOf(f)
 	}
 	b, pr := lb.Place(ctx, w)

@@ -25,7 +25,6 @@ import (
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/agent/wire/upstream"
-	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -93,11 +92,8 @@ type Directory struct {
 	// their application. Engines lists them as active. It may be nil.
 	Irreplaceable map[peer.EngineID]bool
 	Revision      uint64
-	// FeatureLevel is the newest set of features that every node supports; see fsm.FeatureLevel. The door uses a newer cookie format only
-	// once the level shows that all doors can read it. The level never decreases.
-	FeatureLevel uint32
-	Stale        bool          // read from state.cache, or without a quorum
-	Age          time.Duration // age of the data if it is stale
+	Stale         bool          // read from state.cache, or without a quorum
+	Age           time.Duration // age of the data if it is stale
 	// Avoided means that an operator is draining this node and that another door serves, so new connections should go there.
 	Avoided bool
 	// OtherDoorServes means that another live node has a door that is not down and not on loopback.
@@ -137,12 +133,9 @@ func (dir *Directory) NodesWithEngines() map[peer.ID]bool {
 	return out
 }
 
-// HasTraces reports whether sessions are found by their traces; see package affinity. dir may be nil.
-func (dir *Directory) HasTraces() bool { return dir != nil && dir.FeatureLevel >= fsm.LevelAffinity }
-
 // KeepsWork reports whether an engine is expected to serve its sessions again after a restart of its agent. dir may be nil.
 func (dir *Directory) KeepsWork(e peer.EngineID) bool {
-	if !dir.HasTraces() || dir.Builtin[e] || dir.Draining[e] {
+	if dir == nil || dir.Builtin[e] || dir.Draining[e] {
 		return false
 	}
 	n := dir.Nodes[e.Node()]

@@ -72,8 +72,6 @@ type Config struct {
 	Assigned func(peer.EngineID) peer.State
 	Traces   *affinity.Store
 	Routes   func() routes.Table // may be nil
-	// UsesTraces reports whether the cluster's feature level lets traces decide anything. It may be nil.
-	UsesTraces func() bool
 	// Alternatives describes the engines that are available when a session opens on e. It leaves Adopted, Moved and Keyed unset.
 	Alternatives func(e peer.EngineID, document string) Choice
 	SignOuts     func() *pass.SignOuts
@@ -107,7 +105,7 @@ type Owner struct {
 // NewOwner returns an owner without sessions. The caller must close the engines' pools when it is done.
 func NewOwner(cfg Config) *Owner {
 	o := &Owner{table: newTable(cfg.Over, cfg.Traces), cfg: cfg}
-	o.table.signOuts, o.table.usesTraces = cfg.SignOuts, cfg.UsesTraces
+	o.table.signOuts = cfg.SignOuts
 	if cfg.Ended != nil {
 		o.table.report = cfg.Ended
 	}

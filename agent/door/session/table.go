@@ -60,14 +60,13 @@ type Session struct {
 
 // table holds the sessions of all local engines.
 type table struct {
-	shards     [tableShards]shard
-	over       Over // may be nil
-	report     func(Ending)
-	signOuts   func() *pass.SignOuts // may be nil
-	traces     *affinity.Store
-	usesTraces func() bool // may be nil
-	unlinked   sync.Map    // the users whose link may have ended with a closed session since the last sweep
-	keyed      int         // the number of sessions with a client key at the last sweep, which alone uses it
+	shards   [tableShards]shard
+	over     Over // may be nil
+	report   func(Ending)
+	signOuts func() *pass.SignOuts // may be nil
+	traces   *affinity.Store
+	unlinked sync.Map // the users whose link may have ended with a closed session since the last sweep
+	keyed    int      // the number of sessions with a client key at the last sweep, which alone uses it
 }
 
 type shard struct {
@@ -107,8 +106,8 @@ func (t *table) enter(id ID, e *LocalEngine, user string, by SignIn, now int64) 
 
 // hasEnded reports whether a session that is not in the table is known to have ended. After a restart, only its trace tells.
 func (t *table) hasEnded(s *shard, id ID, now int64) bool {
-	if when, known := s.ended[id]; known || t.usesTraces == nil || !t.usesTraces() {
-		return known && when <= now
+	if when, known := s.ended[id]; known {
+		return when <= now
 	}
 	trace, ok := t.traces.Find(affinity.OfSession(id))
 	return ok && !trace.Open

@@ -26,9 +26,6 @@ const (
 	maxPosted  = 512 << 10
 	postedLife = time.Minute
 
-	// samlLevel is the feature level from which all doors understand login cookies with a return page and sign-in cookies with
-	// their own expiry.
-	samlLevel = 10
 	// maxKeptPages limits the total bytes of return paths in a browser's login cookies, because proxies limit the Cookie header.
 	maxKeptPages = 1500
 )
@@ -36,7 +33,7 @@ const (
 // shortenState moves the page to return to from st into the login cookie, so that the sealed state fits into the 80 bytes that
 // SAML allows for RelayState (saml-bindings-2.0-os 3.4.3). If the browser's cookies have no room, the state stays long.
 func (x *flow) shortenState(st *loginState, l *pendingLogin) {
-	if _, posts := x.Settings.Provider.(PostingProvider); !posts || x.svc.cfg.FeatureLevel() < samlLevel {
+	if _, posts := x.Settings.Provider.(PostingProvider); !posts {
 		return
 	}
 	size := len(st.back)
@@ -155,9 +152,7 @@ func (x *flow) readPosted(p PostingProvider) {
 	} else if a.pass, _ = x.newPass(u); a.pass == nil { // the user name cannot be used
 		a.refused, a.by, a.pass = true, x.denial, &pass.Pass{Name: fmt.Sprintf("%.64s", u.Name)}
 	} else {
-		if a.by = u.By; x.svc.cfg.FeatureLevel() >= samlLevel {
-			a.pass.Until = u.Until
-		}
+		a.by, a.pass.Until = u.By, u.Until
 		var salt [8]byte
 		if _, err := io.ReadFull(x.svc.cfg.Rand, salt[:]); err != nil {
 			x.svc.log.Error().Err(err).Msg("cannot generate random bytes for a sign-in cookie")

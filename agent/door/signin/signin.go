@@ -92,10 +92,9 @@ type Membership struct {
 
 // Config configures a Service. All functions must be safe for concurrent use.
 type Config struct {
-	Self         peer.ID
-	Peers        *peers.Set // for counting password attempts across doors
-	Sealer       *pass.Sealer
-	FeatureLevel func() uint32
+	Self   peer.ID
+	Peers  *peers.Set // for counting password attempts across doors
+	Sealer *pass.Sealer
 
 	SignOuts func() *pass.SignOuts
 	SignOut  func(ctx context.Context, user string, id uint64) error // records a sign-out in the cluster

@@ -18,8 +18,6 @@ import (
 const (
 	providerQuery = "provider"
 	signOutBack   = "sign-out" // loginState.back of such a login, which is neither a path nor an encoded pass.Ask
-
-	tokenSignOutLevel = 12 // an older door would finish such a login by signing the user in
 )
 
 // TokenSignOutProvider is a Provider whose sign-out page may require an ID token.
@@ -39,7 +37,7 @@ func (x *flow) providerSignOut() (to string, own bool) {
 	defer cancel()
 	to = x.Settings.Provider.SignOutAddress(ctx)
 	p, ok := x.Settings.Provider.(TokenSignOutProvider)
-	if to != "" && ok && x.svc.cfg.FeatureLevel() >= tokenSignOutLevel && p.SignOutNeedsToken(ctx) {
+	if to != "" && ok && p.SignOutNeedsToken(ctx) {
 		return x.Settings.URL + x.OwnPath + SignedOutPath + "?" + providerQuery, true
 	}
 	return to, false

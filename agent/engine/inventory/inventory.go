@@ -66,7 +66,7 @@ func (in *Inventory) refresh(ctx context.Context) {
 	for hash, engines := range byHash(in.Peers()) {
 		list := old.lists[hash]
 		if list == nil { // A random engine is queried, so that the next refresh is unlikely to fail at the same one.
-			if l, err := in.Fetch(ctx, engines[rand.IntN(len(engines))]); err == nil && (l.Hash() == hash || l.BaseHash() == hash) {
+			if l, err := in.Fetch(ctx, engines[rand.IntN(len(engines))]); err == nil && l.Hash() == hash {
 				list = l
 			}
 		}

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
@@ -75,18 +74,6 @@ func All() map[string]map[string]string {
 // earlier presets had no driver, and operators may switch it off.
 func IsSense(driver string, patterns ...string) bool {
 	return driver == "qliksense" || slices.ContainsFunc(patterns, func(p string) bool { return strings.Contains(p, sensePattern) })
-}
-
-// DropNew removes from a preset the settings that the cluster's feature level does not support yet, so that presets keep working during
-// an upgrade, and returns the preset. It calls level to get the feature level only if the preset has such settings.
-func DropNew(preset map[string]string, level func() uint32) map[string]string {
-	level = sync.OnceValue(level)
-	for key, added := range map[string]uint32{settingCores: 10, settingDriver: 10, settingHold: 11, settingAffinity: fsm.LevelAffinity} {
-		if preset[key] != "" && level() < added {
-			delete(preset, key)
-		}
-	}
-	return preset
 }
 
 // Names returns the sorted names of the presets.

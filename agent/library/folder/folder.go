@@ -50,17 +50,16 @@ type File struct {
 	Content    content.ID
 	Size       int64     `json:"size"`
 	Changed    time.Time `json:"changed"`
-	Emptied    bool      `json:"emptied,omitempty"` // it is empty, but an earlier version is not; matters only without Config.AllTimes
-	Since      uint64    `json:"since,omitempty"`   // see fsm.Version
-	From       uint64    `json:"-"`                 // number of the disk that published it
-	Taken      Stat      `json:"-"`                 // the file's metadata when Take copied it
-	Closed     bool      `json:"-"`                 // no writer can have left the copy incomplete
-	Waits      bool      `json:"-"`                 // it is not installed, because a local program has a file open
-	Lacks      bool      `json:"-"`                 // it is not installed, because its content is missing
-	Held       bool      `json:"-"`                 // Put must not install it yet
-	Declared   bool      `json:"-"`                 // a run may write the file, so Put sets Held if the file is changed or open
-	KeepIn     string    `json:"-"`                 // where Put keeps a displaced file that is no version; see Keeping
-	Change     int       `json:"-"`                 // Put installs the versions with the same number together; 0 for a version on its own
+	Since      uint64    `json:"since,omitempty"` // see fsm.Version
+	From       uint64    `json:"-"`               // number of the disk that published it
+	Taken      Stat      `json:"-"`               // the file's metadata when Take copied it
+	Closed     bool      `json:"-"`               // no writer can have left the copy incomplete
+	Waits      bool      `json:"-"`               // it is not installed, because a local program has a file open
+	Lacks      bool      `json:"-"`               // it is not installed, because its content is missing
+	Held       bool      `json:"-"`               // Put must not install it yet
+	Declared   bool      `json:"-"`               // a run may write the file, so Put sets Held if the file is changed or open
+	KeepIn     string    `json:"-"`               // where Put keeps a displaced file that is no version; see Keeping
+	Change     int       `json:"-"`               // Put installs the versions with the same number together; 0 for a version on its own
 
 	merged *merge // set if Take has applied a write-ahead log
 }
@@ -83,9 +82,6 @@ type Config struct {
 	Document func(path string) string
 	// Escapes reports whether the library needs a name in one of its directories escaped. It may be nil.
 	Escapes func(dir, name string) bool
-	// AllTimes reports whether the cluster replicates the new times of all files, and not only of those that have always been empty.
-	// It may be nil.
-	AllTimes func() bool
 	// Reclaim is called before a write is refused for lack of space. It may call DropSpares of any folder, and may be nil.
 	Reclaim func()
 	// Recovering is called before Open finishes a change that a crash has interrupted. It may be nil.

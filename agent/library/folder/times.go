@@ -12,11 +12,7 @@ func (file File) Origin() uint64 { return cmp.Or(file.Since, file.Revision) }
 
 // TracksTime reports whether a new modification time alone is a change of a version.
 func (f *Folder) TracksTime(file File) bool {
-	if file.Deleted || IsDirEntry(file.Path) || f.hasOneWriter(file.Path) {
-		return false
-	}
-	alwaysEmpty := file.Size == 0 && !file.Emptied
-	return alwaysEmpty || f.cfg.AllTimes != nil && f.cfg.AllTimes()
+	return !file.Deleted && !IsDirEntry(file.Path) && !f.hasOneWriter(file.Path)
 }
 
 // IsTouched reports whether a file with the content of base has a time to publish, now that its metadata has changed from was to is.

@@ -149,8 +149,6 @@ func (a *Allocator) admit(ctx context.Context, v fsm.View, s Session, known bool
 	switch {
 	case err == nil:
 		return resultSeat, nil
-	case fsm.IsCode(err, fsm.CodeFeature): // A node runs an older version, so licenses are not enforced yet, and the session is admitted.
-		return resultKnown, nil
 	case errors.As(err, &refused):
 		why := a.refusalIn(a.cfg.View(), s)
 		return resultNone, a.refusal(refused.Message, why)
@@ -275,7 +273,7 @@ func sameMachine(a, b string) bool {
 
 // followSessions moves named seats to the addresses that their sessions have moved to.
 func (a *Allocator) followSessions(ctx context.Context, v fsm.View, open map[fsm.SessionID]Session) {
-	if v.FeatureLevel() < fsm.LevelRoaming || !fsm.LicenseOneMachine.In(v) {
+	if !fsm.LicenseOneMachine.In(v) {
 		return
 	}
 	for id, s := range open {

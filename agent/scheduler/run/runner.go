@@ -151,9 +151,9 @@ func (r *Runner) Offer(ctx context.Context) error {
 // offered submits the offer if that is necessary and possible, and reports whether the cluster now has it.
 func (r *Runner) offered(ctx context.Context, offer *fsm.OfferWork) bool {
 	v := r.View()
-	n, c := v.Node(r.Self), v.Cluster()
+	n := v.Node(r.Self)
 	switch {
-	case v.Cached() || n == nil || c == nil || c.FeatureLevel < fsm.KindOfferWork.Level():
+	case v.Cached() || n == nil:
 		return false
 	case n.Slots == offer.Slots && slices.Equal(n.Programs, offer.Programs):
 		return true

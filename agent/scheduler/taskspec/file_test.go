@@ -278,8 +278,7 @@ func TestImportAcceptsDirectWritesAndNamesTheRuleForAProgramsName(t *testing.T) 
 
 func TestNewerFieldsAskForAnUpgradeBelowTheirLevel(t *testing.T) {
 	for level, spec := range map[uint32]api.TaskSpec{
-		fsm.LevelDirectWrites: {Writes: []string{" direct"}},
-		fsm.LevelRetries:      {RetryDelay: api.Duration(time.Minute)},
+		fsm.LevelRetries: {RetryDelay: api.Duration(time.Minute)},
 	} {
 		if _, err := taskspec.ForLevel(spec, level-1); err == nil || !strings.Contains(err.Error(), "upgrade") {
 			t.Errorf("ForLevel below level %d = %v, want advice to upgrade", level, err)

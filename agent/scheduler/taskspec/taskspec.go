@@ -46,12 +46,9 @@ func Writes(patterns []string) []string {
 // ForLevel returns a spec with the attempts that it gets in a cluster at a feature level. It returns an error if the spec needs a
 // higher level, because the state's own rejection would not name the field.
 func ForLevel(t api.TaskSpec, level uint32) (api.TaskSpec, error) {
-	const needs = "%s feature level %d, and the cluster is at level %d: upgrade all nodes first"
-	switch {
-	case level < fsm.LevelDirectWrites && slices.Contains(Writes(t.Writes), fsm.WritesDirect):
-		return t, fmt.Errorf(needs, "direct writes need", fsm.LevelDirectWrites, level)
-	case level < fsm.LevelRetries && t.RetryDelay != 0:
-		return t, fmt.Errorf(needs, "a retry delay needs", fsm.LevelRetries, level)
+	if level < fsm.LevelRetries && t.RetryDelay != 0 {
+		return t, fmt.Errorf("a retry delay needs feature level %d, and the cluster is at level %d: upgrade all nodes first",
+			fsm.LevelRetries, level)
 	}
 
 	t.Attempts = attemptsAt(t, level)

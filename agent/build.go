@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"path/filepath"
 	"runtime"
@@ -34,6 +35,8 @@ import (
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine/inventory"
+	"github.com/ushercluster/usher/agent/library"
+	"github.com/ushercluster/usher/agent/library/home"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/license/seats"
 	"github.com/ushercluster/usher/agent/node/config"
@@ -49,16 +52,43 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// openConsensus starts Raft. fail is called if the replicated state or its disk becomes unusable.
-func (a *Agent) openConsensus(r *running, fail func(error)) (err error) {
+// build creates the components in dependency order. The teardown closes them in reverse order.
+func (a *Agent) build(r *running) (err error) {
+	if err := a.openConsensus(r); err != nil {
+		return err
+	}
+	if err := a.openGossip(r); err != nil {
+		return err
+	}
+
+	if r.files, err = library.Open(a.libraryConfig(r.gossip)); err != nil {
+		return err
+	}
+	r.homes = home.New(a.node, r.files)
+
+	if err := a.openDoor(r); err != nil {
+		return err
+	}
+	if err := a.openScheduler(r); err != nil {
+		return err
+	}
+
+	a.buildBackend(r)
+	r.drain = a.newDrainer(r)
+	a.buildAdmin(r)
+	return nil
+}
+
+// openConsensus starts Raft.
+func (a *Agent) openConsensus(r *running) (err error) {
 	n := a.node
-	r.state = fsm.New(fsm.Options{OnEvict: a.archive.Add, OnHalt: func(err error) { fail(config.Permanent(err)) }})
+	r.state = fsm.New(fsm.Options{OnEvict: a.archive.Add, OnHalt: func(err error) { r.fail(config.Permanent(err)) }})
 	a.guard.Stores.Delay = a.opts.DiskDelay
 	r.store, err = consensus.Open(consensus.Config{
 		Self: n.Self, Stores: a.guard.Stores, FSM: r.state, Cache: filepath.Join(a.cfg.DataDir, datadir.Cache),
 		Listener: a.port.Listen(transport.ProtoRaft), Dial: a.nodes.DialFunc(transport.ProtoRaft),
 		Election: a.cfg.Cluster.ElectionTimeout, FixedElection: a.cfg.Cluster.FixedElection,
-		Forward: a.calls, Now: n.Now, Fatal: fail, Reachable: a.nodes.Reachable,
+		Forward: a.calls, Now: n.Now, Fatal: r.fail, Reachable: a.nodes.Reachable,
 		Pulse: consensus.Pulse{
 			Boot: a.guard.Boot.Number, Listener: a.port.Listen(transport.ProtoPulse), Remote: remoteID,
 			Dial: a.nodes.DialFunc(transport.ProtoPulse), Refused: a.nodes.Refused,
@@ -100,6 +130,12 @@ func (a *Agent) openGossip(r *running) (err error) {
 	registerGauges(a.registry, n, r.gossip)
 	reportLogDrops(a.registry, n, a.opts.LogDrops)
 	return nil
+}
+
+// remoteID returns the ID of the node at the other end of a cluster port connection.
+func remoteID(c net.Conn) (peer.ID, bool) {
+	id, ok := transport.PeerOf(c)
+	return id.ID, ok
 }
 
 // joining implements membership.Config.Joining.
@@ -157,9 +193,12 @@ func (a *Agent) newHTTPSPorts(usersTLS *doorTLS) *httpsports.Ports {
 	return httpsports.New(c)
 }
 
-// openScheduler creates the scheduler. changed signals changes in gossip's list of peers.
-func (a *Agent) openScheduler(r *running, changed <-chan struct{}) (err error) {
+// openScheduler creates the scheduler.
+func (a *Agent) openScheduler(r *running) (err error) {
 	n := a.node
+	changed, unsubscribe := r.gossip.Subscribe()
+	a.teardown.push("scheduler", func() error { unsubscribe(); return nil })
+
 	r.scheduler, err = scheduler.New(scheduler.Config{
 		Self: n.Self, Store: r.store, Peers: r.gossip.Peers, PeersChanged: changed, Run: a.runner.Run, Files: runFiles(r.files),
 		Rules: r.projection.TaskRules, Slots: a.runner.Slots, Programs: a.runner.Programs, StopTimeout: runStopTimeout,

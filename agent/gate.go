@@ -12,9 +12,6 @@ import (
 
 // This file delays services until the replicated state is fit for them. See docs/dev/state.md.
 
-// service is a goroutine of the agent. It runs until ctx ends or its job is done, and an error stops the agent.
-type service = func(ctx context.Context) error
-
 // whenOpen delays a service until the door has a state to serve from, which implies fsm.StartLevel. Before that, the state is empty or
 // a part of the cluster's history, and acting on it could delete or overwrite what the current state keeps.
 func (r *running) whenOpen(s service) service { return after(r.projection.Opened(), s) }

@@ -8,8 +8,22 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/group"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/member"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/library/home"
+)
+
+// Errors that Run may return.
+var (
+	// ErrRemoved means that this node was permanently removed from the cluster.
+	ErrRemoved = member.ErrRemoved
+	// ErrRolledBack means that this node's data directory was reset to an older copy.
+	ErrRolledBack = member.ErrRolledBack
+	// ErrForked means that the cluster lacks changes that this node knows to be committed.
+	ErrForked = consensus.ErrForked
+	// ErrClone means that another running agent has this node's identity.
+	ErrClone = member.ErrClone
 )
 
 // teardown is a stack of named cleanup steps.
@@ -33,6 +47,69 @@ func (s *teardown) unwind(cause error) error {
 	}
 	s.steps = nil
 	return errors.Join(errs...)
+}
+
+// newGroup returns a group that outlives ctx. The teardown stops it, before everything that was opened earlier.
+func (a *Agent) newGroup(ctx context.Context, name string) *group.Group {
+	g := group.New(context.WithoutCancel(ctx))
+	a.teardown.push(name, g.Stop)
+	return g
+}
+
+// fail stops the agent at once. Only the first error counts.
+func (r *running) fail(err error) {
+	select {
+	case r.fatal <- err:
+	default:
+	}
+}
+
+// wait blocks until the agent must stop. cause is nil if ctx ended or exit was closed. broken is true if the replicated state or its disk can no
+// longer be used.
+func (a *Agent) wait(ctx context.Context, fatal <-chan error, exit <-chan struct{}, groups ...*group.Group) (cause error, broken bool) {
+	failed := make(chan error, len(groups))
+	for _, g := range groups {
+		defer context.AfterFunc(g.Context(), func() { failed <- context.Cause(g.Context()) })()
+	}
+	for {
+		v := a.node.View()
+		if v.Removed(a.node.Self) {
+			return ErrRemoved, false
+		}
+		if err := checkFeatureLevel(v); err != nil {
+			return err, true
+		}
+		select {
+		case <-ctx.Done():
+			return nil, false
+		case <-exit:
+			return nil, false
+		case err := <-fatal:
+			return err, true
+		case err := <-failed:
+			return err, false
+		case <-v.Newer():
+		}
+	}
+}
+
+// stop ends the node's part in the cluster, for the reason that wait has returned. The teardown then closes the components.
+func (a *Agent) stop(ctx context.Context, r *running, work *group.Group, cause error, broken bool) {
+	a.failed.Store(cause != nil)
+	close(a.stopping)
+	a.node.Log.Info().AnErr("cause", cause).Msg("agent stops")
+	if errors.Is(cause, ErrRemoved) {
+		r.door.SetRemoved()
+	}
+
+	if broken {
+		a.guard.AnnounceFork(ctx, cause)
+		a.stopImmediately(r.door, work)
+		return
+	}
+
+	restarts := errors.Is(context.Cause(ctx), ErrRestart) || r.drain.restart.KeepsApps()
+	a.stopGracefully(r, work, restarts)
 }
 
 // Time limits for a graceful shutdown.
@@ -108,5 +185,14 @@ func (a *Agent) stopImmediately(front *door.Door, work *group.Group) {
 	front.Close()
 	if err := work.Stop(); err != nil {
 		a.node.Log.Warn().Err(err).Msg("work ended with an error")
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }

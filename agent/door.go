@@ -131,7 +131,7 @@ func sessionsOf(calls *rpc.Client) func(context.Context, peer.ID, door.SessionQu
 		var out []session.Info
 		for _, s := range found.Items {
 			id, err := session.ParseID(s.ID)
-			// Older versions ignore the Search filter and return other sessions too, so compare the ID here.
+			// The search may find other sessions too, so compare the ID here.
 			if err != nil || q.User == "" && id != q.ID {
 				continue
 			}

@@ -158,7 +158,7 @@ func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Clie
 				}
 
 				ctx, cancel := context.WithTimeout(ctx, statsTimeout)
-				// A node that fails is skipped silently, because older versions do not support this call.
+				// A node that fails is skipped silently, because other warnings report it.
 				if f, err := calls.Figures(ctx, p.ID, rpc.FiguresQuery{Nodes: true}); err == nil {
 					out = append(out, f)
 				}

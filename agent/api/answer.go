@@ -35,7 +35,7 @@ type List[T any] struct {
 	// is partial. Renewing means that it is the previous result.
 	Gathering bool `json:"gathering,omitempty"`
 	Renewing  bool `json:"renewing,omitempty"`
-	// Totals is set for searchable lists, unless a node runs an older version that does not count its items.
+	// Totals is set for searchable lists.
 	Totals *Totals `json:"totals,omitempty"`
 }
 

@@ -88,7 +88,7 @@ type AppNode struct {
 
 	Data time.Time `json:"data,omitzero"` // the time of the script's output that new users get
 
-	Running []AppVersion `json:"running,omitempty"` // newest first; engines of earlier releases do not report it
+	Running []AppVersion `json:"running,omitempty"` // newest first
 }
 
 // AppVersion is a version of an app that has processes on one engine. After a reload or a new secret, it can be listed twice.

@@ -124,7 +124,7 @@ type Status struct {
 	OwnCertificates bool      `json:"own_certificates,omitempty"`
 	API             string    `json:"api"` // TCP address of its admin API; "" if disabled
 	Edges           []Edge    `json:"edges,omitempty"`
-	NewUsers        *NewUsers `json:"new_users,omitempty"` // absent in responses from older versions
+	NewUsers        *NewUsers `json:"new_users,omitempty"`
 	Warnings        []string  `json:"warnings"`            // the warnings that are neither acknowledged nor silenced, as text
 	Alarms          []Warning `json:"alarms,omitempty"`    // all warnings with details, including acknowledged ones
 

@@ -127,7 +127,7 @@ type Engine struct {
 	ReportAge    Duration      `json:"report_age,omitzero"`
 
 	// The following fields are set by an operator for this engine. If the node is not active, its state takes precedence.
-	State       peer.State `json:"state,omitempty"` // active or draining; "" in responses from older versions
+	State       peer.State `json:"state,omitempty"` // active or draining
 	StateReason string     `json:"state_reason,omitempty"`
 	Weight      int        `json:"weight,omitempty"` // relative to the node's other engines: 1 to 1000, default 100
 

@@ -129,7 +129,7 @@ func (d *Door) renewAt(owner peer.ID, tokens map[tokenHolder]int64) {
 		} else {
 			err = d.peers.Call(ctx, owner, renewPath, q, &latest)
 		}
-		if err != nil || len(latest) != len(holders) { // An owner of an earlier release does not know the call.
+		if err != nil || len(latest) != len(holders) {
 			return
 		}
 		for i, h := range holders {

@@ -90,7 +90,7 @@ func (d *Door) acceptTrunks() {
 			return
 		}
 		agent := nc.(*clientConn).agent
-		// Older doors open WebSockets on trunks. Without TCP keep-alive, the trunk would not notice that such a door has died.
+		// Without TCP keep-alive, a trunk with an open stream would not notice that the other door has died.
 		tunnel.KeepAlive(nc.(*clientConn).Conn)
 		d.servers.trunks.Serve(nc, func(s *trunk.Stream) { d.servers.agents.ServeConn(&clientConn{Conn: s, agent: agent}) })
 	}

@@ -168,7 +168,7 @@ func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *fo
 	return err
 }
 
-// blocks returns the verified block hashes of the given content, or nil if the node responds without them, as older agents do.
+// blocks returns the verified block hashes of the given content, or nil if the node responds without them.
 func (c *client) blocks(ctx context.Context, node peer.ID, library uint64, id content.ID) (content.Blocks, error) {
 	resp, err := c.do(ctx, node, http.MethodGet, fmt.Sprintf("/blocks/%d/%s", library, id), nil, nil)
 	if errors.As(err, new(*responseError)) {

@@ -27,7 +27,7 @@ type HeldFile struct {
 const heldTimeout = 2 * time.Second
 
 // Held asks nodes what they hold back once they have reached a revision, and returns up to maxMissing files of each. It leaves out the
-// nodes that do not respond in time, which includes those of earlier releases.
+// nodes that do not respond in time.
 func (l *Libraries) Held(ctx context.Context, library, revision uint64, nodes []peer.ID) []HeldFile {
 	ctx, cancel := context.WithTimeout(ctx, heldTimeout)
 	defer cancel()

@@ -25,12 +25,12 @@ import (
 // Agents send each other these HTTP/1.1 requests over authenticated connections:
 //
 //	GET  /content/LIBRARY/ID    returns the part of the content that the Range header names
-//	GET  /blocks/LIBRARY/ID     returns the hashes of the content's blocks; older agents respond with 404
+//	GET  /blocks/LIBRARY/ID     returns the hashes of the content's blocks
 //	POST /contents/LIBRARY      takes [ID ...] of small files; returns a 4-byte length and the content for each
 //	POST /missing/LIBRARY       takes [ID ...]; returns the IDs that this node lacks
 //	GET  /aside/LIBRARY?path=P  returns the versions of that file that were set aside
 //	GET  /unpublished/LIBRARY   returns the paths with changes that are not published
-//	GET  /held/LIBRARY/REVISION returns what is held back for task runs; older agents respond with 404
+//	GET  /held/LIBRARY/REVISION returns what is held back for task runs
 //	POST /offer                 takes a staged publication; returns JSON lines with the progress and finally the result
 
 // Limits and constants of the protocol.
@@ -48,7 +48,7 @@ type offer struct {
 	Library     uint64            `json:"library"`
 	Publication fsm.PublicationID `json:"publication"`
 	Revision    uint64            `json:"revision"` // revision at which its last part was staged
-	// Wanted replaces Publication in a request to a site's gateway. Older agents respond that the publication was abandoned.
+	// Wanted replaces Publication in a request to a site's gateway.
 	Wanted []wantedContent `json:"wanted,omitempty"`
 }
 

@@ -90,7 +90,7 @@ func (r *replica) fetch(ctx context.Context, f *folder.Folder, wants []want) err
 type wantedContent struct {
 	ID   content.ID `json:"id"`
 	Size int64      `json:"size"`
-	Base content.ID `json:"base,omitzero"` // see want; older agents ignore it
+	Base content.ID `json:"base,omitzero"` // see want
 }
 
 // awaitGateway asks the gateway to download content, and waits for as long as it makes progress.

@@ -15,7 +15,7 @@ import (
 )
 
 // Unpublished returns the sorted paths that have changes in a writable folder which the library lacks, as of each replica's last scan.
-// silent lists the replicas that did not respond, which includes those of earlier releases.
+// silent lists the replicas that did not respond.
 func (l *Libraries) Unpublished(ctx context.Context, library uint64) (paths []string, silent []peer.ID) {
 	v := l.cfg.Node.View()
 	if row := v.LibraryByID(library); row == nil || row.Mode != fsm.ModeFolder {

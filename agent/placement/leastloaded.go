@@ -83,7 +83,7 @@ func fraction(permille int) float64 { return float64(permille) / 1000 }
 type Baseline struct {
 	Sessions    float64 // the average sessions per engine of DefaultWeight, if each engine had one more
 	SessionCost float64 // the engines' median, which is also assumed for an engine that is too idle to measure
-	// Unmeasured is set if an agent is too old to measure usage. Its engines would look idle, so only sessions count.
+	// Unmeasured is set if an engine has no measured usage. It would look idle, so only sessions count.
 	Unmeasured bool
 }
 

@@ -130,8 +130,7 @@ func CheckNewGrant(v fsm.View, name string, in api.GrantSpec) error {
 	return rest.Invalid(why, next)
 }
 
-// defaultReach returns the reach of a grant for paths whose request names none. Older programs do not know the field, so it must keep
-// its stored value.
+// defaultReach returns the reach of a grant for paths whose request names none. An existing grant keeps its stored value.
 func defaultReach(v fsm.View, name string) string {
 	if old := v.Grant(name); old != nil && old.Path != "" {
 		return old.Reach

@@ -21,7 +21,7 @@ type finder struct {
 	States      []chip
 	Shown, Rows int
 	More        string         // URL that shows more rows; empty if there is none
-	Searchable  bool           // whether the list is searchable; false if nodes of an older version contribute to it
+	Searchable  bool           // whether the list is searchable
 	counts      map[string]int // number of rows in each state
 	sort        string
 	v           *request

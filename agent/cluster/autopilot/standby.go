@@ -82,7 +82,7 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 		return false, nil
 	}
 	_, err := a.Propose(ctx, standbyCommand(change))
-	// A rejection is not a fault: either another change was committed first, or a node's version is too old for the command.
+	// A rejection is not a fault: another change was committed first.
 	if refused := (*fsm.Error)(nil); errors.As(err, &refused) {
 		a.Log.Debug().Err(err).Msg("the set of active nodes was not changed")
 		return false, nil

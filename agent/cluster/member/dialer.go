@@ -127,7 +127,7 @@ func (d *Dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (n
 		d.updateFailures(id, func(f *dialFailures) { *f = dialFailures{} })
 		return c, nil
 	}
-	// Neither a canceled dial nor an older version's refusal of a trunk means that the node is unreachable.
+	// Neither a canceled dial nor the refusal of a trunk means that the node is unreachable.
 	if !errors.Is(ctx.Err(), context.Canceled) && proto != transport.ProtoTrunk {
 		d.updateFailures(id, func(f *dialFailures) { f.byID = d.Now() })
 	}

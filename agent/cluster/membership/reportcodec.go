@@ -32,7 +32,7 @@ const minuteUnit = 100 * time.Microsecond
 
 var healthCodes = []peer.Health{0: "", 1: peer.Healthy, 2: peer.Unhealthy, 3: peer.Dead, busyCode: peer.Unhealthy}
 
-// busyCode encodes the health of an engine that is unhealthy because it is busy. Older versions decode it as plain unhealthy.
+// busyCode encodes the health of an engine that is unhealthy because it is busy.
 const busyCode = 4
 
 func healthCode(e peer.EngineLoad) byte {
@@ -150,7 +150,7 @@ func decodeReport(b []byte) (report, error) {
 		}
 		r.Load.Engines = append(r.Load.Engines, e)
 	}
-	// The remaining parts are optional: older versions do not send them, and empty ones at the end are omitted.
+	// The remaining parts are optional: empty ones at the end are omitted.
 	if d.err == nil && len(d.b) > 0 {
 		r.Load.Refuses = strings.ToValidUTF8(d.string("refusal", maxRefusal), "")
 	}

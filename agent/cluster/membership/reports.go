@@ -96,7 +96,7 @@ func reportInterval(n, size int) time.Duration {
 }
 
 // repeatInterval returns how long a non-voter in a large cluster of n nodes waits before it repeats an unchanged load. That is at
-// most a third of the age at which doors, also those of older versions, stop trusting a report.
+// most a third of the age at which doors stop trusting a report.
 func repeatInterval(n int) time.Duration {
 	return min(time.Duration(n)*100*time.Millisecond, 10*time.Second)
 }

@@ -84,9 +84,9 @@ type Local struct {
 	Stalling  []peer.ID   `json:"-"`                   // see consensus.Store.Stalling
 	Count     *api.Count  `json:"count,omitempty"`
 	BackupDue time.Time   `json:"backup_due,omitzero"` // set if the scheduled backup is overdue
-	// SavesNoLibraries means that the node has no snapshot_dir. Older agents omit this field, and are assumed to have a snapshot_dir.
+	// SavesNoLibraries means that the node has no snapshot_dir.
 	SavesNoLibraries bool `json:"saves_no_libraries,omitempty"`
-	// OwnFolders names the libraries for which the node's configuration has a folder. Older agents omit this field.
+	// OwnFolders names the libraries for which the node's configuration has a folder.
 	OwnFolders []string `json:"own_folders,omitempty"`
 
 	SignIn *account.Attempt `json:"sign_in,omitempty"` // the latest response from the active identity provider
@@ -291,7 +291,6 @@ type SessionFilter struct {
 	Document string
 	User     string
 
-	// Older versions ignore the following fields and return no totals.
 	Application  string
 	Search, Sort string // as in the API
 	Before       string // a cursor; rows from there on are counted but not returned

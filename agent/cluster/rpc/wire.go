@@ -77,7 +77,7 @@ func (r *ApplyRequest) ReadWire(b []byte) error {
 			ID: fsm.CommandID(in.take(len(fsm.CommandID{}))), Known: in.uvarint(),
 			Kind: string(in.text()), Token: string(in.text()), Actor: string(in.text()), Command: in.text(),
 		}
-		if len(in.rest) > 0 { // older versions do not send this field
+		if len(in.rest) > 0 { // this field is optional
 			it.From = string(in.text())
 		}
 		r.Items = append(r.Items, it)

@@ -84,7 +84,7 @@ func arbiterOf(id session.ID, p Proposal, engines []placement.Candidate, app App
 }
 
 // agree returns b with the engine that another door has already chosen for the same move, if that engine is in f. It returns b
-// unchanged if the arbiter does not respond, or is too old to know proposals.
+// unchanged if the arbiter does not respond.
 func (lb *Balancer) agree(ctx context.Context, w Request, f *candidateSet, b Binding) Binding {
 	p := Proposal{From: w.Left.From, Moves: w.Moves, To: b.Engine}
 	first, arbiter := lb.propose(ctx, w, p)

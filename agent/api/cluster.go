@@ -125,8 +125,8 @@ type Status struct {
 	API             string    `json:"api"` // TCP address of its admin API; "" if disabled
 	Edges           []Edge    `json:"edges,omitempty"`
 	NewUsers        *NewUsers `json:"new_users,omitempty"`
-	Warnings        []string  `json:"warnings"`            // the warnings that are neither acknowledged nor silenced, as text
-	Alarms          []Warning `json:"alarms,omitempty"`    // all warnings with details, including acknowledged ones
+	Warnings        []string  `json:"warnings"`         // the warnings that are neither acknowledged nor silenced, as text
+	Alarms          []Warning `json:"alarms,omitempty"` // all warnings with details, including acknowledged ones
 
 	// NodesByCPU is a histogram of the live nodes' CPU usage, in ten buckets of 10% each. It is set only if the cluster has at
 	// least ManyNodes nodes.

@@ -252,6 +252,13 @@ func (u *upgradeCluster) awaitGated(ctx context.Context, a *cluster.Agent, want 
 	if node, err := (&visitor{name: "leaver", doors: []string{a.Door}}).visit(ctx); err == nil {
 		u.t.Errorf("the door of %s led a user to %q, want a refusal below level %d", a.Name, node, fsm.StartLevel)
 	}
+
+	// A door also refuses users for want of load reports. The API over TCP shows that the projection itself is closed.
+	conn := a.Conn(u.Token, patience)
+	defer conn.Close()
+	if reply, err := conn.Ask(http.MethodGet, "/v1/cluster?stale", ""); err != nil || reply.Status != http.StatusServiceUnavailable {
+		u.t.Errorf("the API of %s responded with %d (%v), want 503", a.Name, reply.Status, err)
+	}
 }
 
 // awaitWarning waits until usher status prints a text on an agent's machine.

@@ -128,9 +128,7 @@ func (n newcomers) refused() (why string, causes peer.Causes) {
 	if why == "" {
 		why, causes = n.refusedByCluster()
 	}
-
-	// Only applications can exceed the limit, and each of them has a warning of its own.
-	return why, causes[:min(len(causes), peer.MaxCauses)]
+	return why, causes
 }
 
 // refusedByCluster returns why the cluster's configuration or license refuses new users, or "".

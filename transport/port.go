@@ -54,7 +54,8 @@ type Target struct {
 }
 
 // Port is the cluster port. Open binds it, Run serves it, Close ends it and every
-// connection, accepted or dialed.
+// connection, accepted or dialed. A client names its protocol with ALPN (see Proto), and serve passes the connection to that protocol's
+// listener.
 type Port struct {
 	nw       Network
 	ln       net.Listener

@@ -8,7 +8,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// LeastLoaded is the default strategy. It chooses the engine with the lowest expected load once its newest sessions become active.
+// LeastLoaded is the default strategy. It draws three engines by weight, and prefers the one with the lowest expected load once its
+// newest sessions become active.
 type LeastLoaded struct{}
 
 // Name implements Strategy.

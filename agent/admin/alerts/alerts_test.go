@@ -60,10 +60,11 @@ func TestAlertsBeginAndEndOnlyForLastingChangesOfAWarning(t *testing.T) {
 }
 
 // The steps have one character for every ten seconds: f is a full application, d one that is down, and m the same while it is muted.
+// s is a full one under a silence, and b one that is down under that silence, which does not cover it.
 // F and D are those below feature level 16, and L is a new leader. The result lists the steps at which receivers are notified.
 func TestOnlyALastingNewCauseRepeatsAnAlert(t *testing.T) {
 	full, down := peer.Causes{"outage/a"}, peer.Causes{"outage/a", "down/a"}
-	causes := map[rune]peer.Causes{'f': full, 'd': down, 'm': down}
+	causes := map[rune]peer.Causes{'f': full, 'd': down, 'm': down, 's': full, 'b': down}
 	for name, c := range map[string]struct{ steps, want string }{
 		"worse":                   {"fffddd", "+1+4"},
 		"a quick restart":         {"fffdfff", "+1"},
@@ -71,6 +72,8 @@ func TestOnlyALastingNewCauseRepeatsAnAlert(t *testing.T) {
 		"repeated crashes":        {strings.Repeat("ffffffdddddd", 50), "+1+7"},
 		"worse after a long time": {"dd" + strings.Repeat("f", 90) + "dd", "+1+93"},
 		"silenced":                {"ffmmmmdd", "+1+6"},
+		"a restart in a silence":  {"sssbsss", ""},
+		"worse in a silence":      {"sssbbb", "+4"},
 		"failover":                {"ffddLdddd", "+1+3"},
 		"upgrade":                 {"DDLDDddddd", "+1"},
 		"worse after an upgrade":  {"FFLFFffdd", "+1+8"},
@@ -83,7 +86,8 @@ func TestOnlyALastingNewCauseRepeatsAnAlert(t *testing.T) {
 			}
 
 			now := fsm.Stamp(1).Add(time.Duration(i) * 10 * time.Second)
-			seen := map[string]sighting{"k": {Alert: fsm.Alert{Key: "k", Causes: causes[step]}, muted: step == 'm'}}
+			alert := fsm.Alert{Key: "k", Causes: causes[step]}
+			seen := map[string]sighting{"k": {Alert: alert, muted: step == 'm' || step == 's', breaksSilence: step == 'b'}}
 			for _, a := range tr.step(now, 10*time.Second, seen, open, nil) {
 				if old := open["k"]; old == nil || old.Since != a.Since || a.Until != 0 {
 					got += "+" + strconv.Itoa(i)

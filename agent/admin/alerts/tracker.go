@@ -32,6 +32,7 @@ type sighting struct {
 	muted bool // it is silenced or acknowledged
 	over  bool // the event was resolved so soon that the leader may never have seen its warning
 
+	breaksSilence bool // it has a silence, but also a cause that the silence does not cover
 	namesOneCause bool // see overview.HasOwnWarningsForCauses
 
 	newWork fsm.Stamp // for a failed task, the latest time at which another set of values began to fail
@@ -89,8 +90,15 @@ func (t tracker) step(
 			if !s.event {
 				s.Since = h.since
 			}
+
+			// The time that has passed under a silence does not count for a new cause, or a quick restart would page.
+			lasted := h.seen
+			if s.breaksSilence {
+				lasted = h.steady
+			}
+
 			switch {
-			case !s.muted && (s.event || h.seen >= beginAfter) && s.isNews(old, now):
+			case !s.muted && (s.event || lasted >= beginAfter) && s.isNews(old, now):
 				changes = append(changes, s.replacing(old))
 			case !s.muted && h.steady >= beginAfter && s.hasNewCause(old):
 				s.Since = max(now.Add(-h.steady), old.Since+1) // A new date makes it a new episode.

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/url"
 	"strings"
 	"time"
 
@@ -69,10 +68,7 @@ func (h *Service) beginUserSignIn(c *rest.Call) {
 	}
 
 	to := rest.ConsolePath
-	switch page, login := c.Param("to"), c.Param("login"); {
-	case login != "": // The user came from usher login, through the page of an earlier release.
-		to += "?login=" + url.QueryEscape(login)
-	case strings.HasPrefix(page, rest.ConsolePath) && len(page) <= pass.MaxPath:
+	if page := c.Param("to"); strings.HasPrefix(page, rest.ConsolePath) && len(page) <= pass.MaxPath {
 		to = page
 	}
 	h.redirectToDoor(c, to, 1)

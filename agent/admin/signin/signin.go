@@ -57,7 +57,7 @@ func (h *Service) Routes() []rest.Route {
 			rest.WithRelay(nodeOfLink)),
 		rest.ActionRoute(http.MethodPost, "/v1/sign-in/links/{code}", "",
 			"Sign in a browser with a link, which then becomes invalid", h.useSignInLink, rest.WithoutAuth, rest.WithRelay(nodeOfLink)),
-		rest.WebPageRoute(signInPath, h.beginUserSignIn, rest.WithQuery("answer", ""), rest.WithQuery("login", ""), rest.WithQuery("to", "")),
+		rest.WebPageRoute(signInPath, h.beginUserSignIn, rest.WithQuery("answer", ""), rest.WithQuery("to", "")),
 		rest.WebPageRoute(finish, h.finishUserSignIn, rest.WithQuery("answer", ""), rest.WithQuery("login", "")),
 	}
 }

@@ -227,7 +227,10 @@ func joined(parts []map[string]string) map[string]string {
 // translated.
 func InLanguageOf(r *http.Request, now time.Time) Locale {
 	out := Of(r, now)
-	_, best := language.MatchStrings(matcher, strings.Join(r.Header["Accept-Language"], ","))
+
+	// One unknown entry makes the matcher skip the whole header, so the entries also follow one by one.
+	header := strings.Join(r.Header["Accept-Language"], ",")
+	_, best := language.MatchStrings(matcher, append([]string{header}, strings.Split(header, ",")...)...)
 	out.Language = languages[best].String()
 	out.texts = catalogues[out.Language]
 	return out

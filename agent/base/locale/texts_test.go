@@ -250,7 +250,8 @@ func shownByTemplate(t *testing.T, tree *parse.Tree, n parse.Node, add func(plac
 
 func TestLanguageFollowsTheAcceptLanguageHeader(t *testing.T) {
 	for accept, want := range map[string]string{
-		"": "en", "de": "de", "de-CH": "de", "DE": "de", "fr, de;q=0.8, en;q=0.9": "en", "fr,de;q=0.9,en;q=0.8": "de",
+		"de-DE,xx;q=0.5": "de",
+		"":               "en", "de": "de", "de-CH": "de", "DE": "de", "fr, de;q=0.8, en;q=0.9": "en", "fr,de;q=0.9,en;q=0.8": "de",
 		"en,de": "en", "de;q=0": "en", "*": "en", "de;q=x,en;q=0.1": "en", "x;;;,": "en",
 	} {
 		r := httptest.NewRequest(http.MethodGet, "/", nil)

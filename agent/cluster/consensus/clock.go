@@ -23,8 +23,8 @@ const (
 // clock provides the time of new entries, from this node's clocks and those that the voters report in their pulses. Its decisions are
 // in clock_choice.go. On the leader, leadership runs keepTime for each term.
 //
-// Timestamps follow the monotonic clock, so a wrong wall clock expires nothing. The state's time jumps only through SetClock, or when
-// a node that has just started cannot know how long it was down.
+// Timestamps follow the monotonic clock, so a wrong wall clock expires nothing, unless most voters share it or an only voter keeps it
+// for clockTrustAfter. The state's time jumps only through SetClock, or when a node that has just started cannot know how long it was down.
 type clock struct {
 	local *replica
 	links *links

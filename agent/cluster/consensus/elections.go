@@ -29,8 +29,8 @@ const maxJitter = 2 * time.Second
 // elections replaces a leader that has fallen silent or crashed. Its goroutine enforces the current election timeout, and the crash
 // detector or the leader itself can make this node stand earlier.
 //
-// It only decides when this node forgets its leader and when it stands. Raft's rules decide every election, and all requests to stand
-// pass through standAfter, one at a time.
+// It only decides when this node forgets its leader and when it stands. Raft's rules decide every election. Except at the start of an only
+// voter, all requests to stand pass through standAfter, one at a time.
 type elections struct {
 	local      *replica
 	timing     *timing

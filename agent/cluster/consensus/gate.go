@@ -12,8 +12,8 @@ import (
 // entryGate admits the calls that append to the log: commands, barriers and changes of the members.
 //
 // Every such call is counted from before Raft sees it until its future has resolved, even if the caller has stopped waiting. While a
-// hold is in place, beginEntry admits nothing. So a leader that holds the gate and waits for the count to reach zero knows that its log
-// has stopped growing.
+// hold is in place, beginEntry admits nothing. So a leader that holds the gate and waits for the count to reach zero knows that only the
+// barrier of a new term can still be appended.
 type entryGate struct {
 	local   *replica
 	repeats *repeats

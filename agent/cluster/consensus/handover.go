@@ -15,8 +15,8 @@ import (
 
 // handover gives up this node's leadership: it transfers it to a chosen voter, or falls silent so that the others hold an election.
 //
-// A transfer holds the gate, so the chosen node's log is complete when it stands. The election is an ordinary one, so a failed transfer
-// leaves this node in charge, and loses nothing.
+// A transfer holds the gate, so the chosen node can catch up. If that node never stands, this one stays in charge. The election is an
+// ordinary one, so no committed entry is lost.
 type handover struct {
 	local  *replica
 	timing *timing

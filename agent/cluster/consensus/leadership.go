@@ -29,8 +29,8 @@ type leadership struct {
 }
 
 // Lead calls fn each time this node becomes leader, once all entries of earlier terms have been applied locally. fn's context is
-// canceled when leadership is lost, and calls never overlap. If fn fails, the error is logged and fn is called again while the term
-// lasts. Lead returns when ctx ends.
+// canceled when leadership is lost, and calls never overlap. If fn returns while the term lasts, it is called again. An error is
+// logged, and delays that by a second. Lead returns when ctx ends.
 func (l *leadership) Lead(ctx context.Context, fn func(ctx context.Context, term uint64) error) error {
 	for ctx.Err() == nil {
 		changed := l.local.terms.changed.listen()

@@ -22,7 +22,8 @@ func (l *lifetime) begin() {
 	l.stop = make(chan struct{})
 }
 
-// spawn runs a short function in a goroutine that Close waits for. It returns false if the store is closing.
+// spawn runs a short function in a goroutine that Close waits for, up to two election timeouts. It returns false if the store is
+// closing.
 func (l *lifetime) spawn(work func()) bool {
 	if !l.background.beginCall() {
 		return false

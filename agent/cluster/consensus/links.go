@@ -25,7 +25,8 @@ const (
 // links knows which members respond. Its sources are the pulse (package pulse), which it runs, the responses to Raft's requests, and
 // dials.
 //
-// All of that is a hint: it makes this node wait, warn or refuse a change, but no guarantee of Raft depends on it.
+// All of that is a hint: it makes this node wait, warn or refuse a change, but no guarantee of Raft depends on it. The reader uses
+// the same pulse to confirm the leadership, which is not a hint.
 type links struct {
 	local  *replica
 	timing *timing

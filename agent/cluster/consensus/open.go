@@ -33,8 +33,8 @@ func Open(cfg Config) (*Store, error) {
 		reachable: cfg.Reachable, fatal: cfg.Fatal, log: logs.For(cfg.Log, "raft"),
 	}
 
-	// The log and the transport come first, because the other parts and Raft use them. The transport calls no part until it
-	// is started.
+	// The log and the transport come first, because the other parts and Raft use them. The transport passes on no incoming request
+	// until it is started, but Raft may call the parts as soon as startRaft begins.
 	compaction := newCompactor(&s.replica, cfg.LogBudget)
 	s.replica.diskLog = disk.NewLog(cfg.Stores, compaction.growth.add, s.replica.log, cfg.Fatal)
 	s.replica.behind = &writeBehind{below: s.replica.diskLog, leads: s.leadsOthers}

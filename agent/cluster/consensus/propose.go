@@ -29,8 +29,8 @@ const (
 // proposer gets commands into the leader's log. Apply, in apply.go, takes a command to the leader. There, this part's goroutine packs
 // the queued commands into entries.
 //
-// Each queued command holds one call of the gate, and is either claimed for an entry or withdrawn by its caller, never both. A command
-// that fails with a NotSentError is certainly not in the log.
+// Each queued command holds one call of the gate (see gate.go), and is either claimed for an entry or withdrawn by its caller, never
+// both. A command that fails with a NotSentError is certainly not in the log.
 type proposer struct {
 	local   *replica
 	timing  *timing
@@ -92,7 +92,8 @@ type commandGroup struct {
 }
 
 // Propose proposes a command on this node and never forwards it. If this node is not the leader, it fails with ErrNotLeader wrapped
-// in a NotSentError. If ctx ends first and the command may still be applied, it fails with ErrUnknown.
+// in a NotSentError. After an error that is no NotSentError, the command may still be applied.
+// If ctx has ended first, that is ErrUnknown.
 func (p *proposer) Propose(ctx context.Context, cmd fsm.Proposal) (fsm.Result, error) {
 	o := p.ProposeAll(ctx, []fsm.Proposal{cmd})[0]
 	return o.Result, o.Err
@@ -267,7 +268,7 @@ func (p *proposer) sendEntry(batch []*pendingCommand, done func()) {
 	p.gate.repeats.beginEntry()
 	f := p.local.raft.Apply(entry, applyTimeout)
 
-	go func() { // ends when the future resolves; Close waits for that
+	go func() { // ends when the future resolves; Close waits a moment for that
 		results, err := applied(f, len(batch))
 		p.gate.repeats.endEntry()
 

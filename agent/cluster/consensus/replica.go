@@ -18,7 +18,8 @@ import (
 
 // replica is the local Raft with its log and its state. It answers the other parts' questions about this node, and decides nothing.
 //
-// raft is set once, before any goroutine of the store starts. Nothing here blocks on the network.
+// raft is set once, before the pump and the loops start. It is still nil while Raft restores a snapshot at its start. Nothing here blocks
+// on the network.
 type replica struct {
 	self      peer.ID
 	raft      *raft.Raft

@@ -60,7 +60,7 @@ type Pulse struct {
 // Store is this node's replica of the cluster's state. It is safe for concurrent use.
 //
 // Its methods are those of its parts. Each part has one job, owns its fields and goroutines, and has its own file. A
-// part uses only the parts above it in this list, and none refers back to the Store. open.go connects them.
+// part holds only the parts above it in this list. Calls in the other direction are callbacks, which open.go connects.
 type Store struct {
 	life    lifetime
 	trans   *transport

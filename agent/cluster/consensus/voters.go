@@ -18,8 +18,8 @@ import (
 
 // The node table and Raft's membership are changed by separate log entries. A node that is removed from the table exits
 // immediately, and the others reject its connections. If it were still a voter, the cluster could wait forever for its vote: with
-// two voters, the remaining one could neither be elected nor commit the other's demotion. So a node is always demoted before it is
-// removed:
+// two voters, the remaining one could neither be elected nor commit the other's demotion. So a node is demoted before it is
+// removed, unless no quorum would remain:
 //
 //	RemoveNode n1, or an AdmitNode that replaces it
 //	       |

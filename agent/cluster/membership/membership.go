@@ -153,6 +153,7 @@ func (m *Membership) awaitRefresh(ctx context.Context) bool {
 }
 
 // refresh rebuilds the list of peers and publishes it if it has changed. It returns the peers whose boot or status changed.
+// states.go queries memberlist, and merge.go adds the loads.
 func (m *Membership) refresh(ctx context.Context) []transition {
 	seen, err := m.states(ctx)
 	if err != nil {

@@ -15,6 +15,7 @@ tasks:
     start: 2040-01-31 06:00
     not_while: 0 22 * * sat for 6h
     attempts: 2
+    retry_delay: 10m
     timeout: 90m
     catch_up: 2h
     overlap: queue-one

@@ -64,9 +64,6 @@ func TestIncrementalRunFailsWithoutThePublishedOutput(t *testing.T) {
 
 		testkit.OK(w, os.Remove(name))
 		w.has(w.refresh(unexpected), "permanent=false", "this node lacks "+fsm.OutputFile)
-
-		w.published = ""
-		w.has(w.refresh(unexpected), "permanent=false", "agent is too old")
 	})
 }
 

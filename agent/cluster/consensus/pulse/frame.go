@@ -59,7 +59,7 @@ type State struct {
 	Revision  uint64
 	Chain     uint32 // checksum of all commands up to Revision; zero if not reported
 	Whole     Whole
-	Stalls    bool // the agent has stalled repeatedly; older versions never report it
+	Stalls    bool // the agent has stalled repeatedly
 }
 
 // Whole is a checksum of the entire state at a revision. Only beat frames carry it.

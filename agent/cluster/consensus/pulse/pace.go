@@ -26,8 +26,7 @@ func (h *Hub) Paces() map[peer.ID]Pace {
 	return out
 }
 
-// SetSlow sets our flag on the connection to a node, if there is one, and sends a change immediately. Set it only if the node
-// supports feature level 10, because older nodes would close the silent connection.
+// SetSlow sets our flag on the connection to a node, if there is one, and sends a change immediately.
 func (h *Hub) SetSlow(id peer.ID, slow bool) {
 	h.mu.Lock()
 	l := h.links[id]

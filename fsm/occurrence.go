@@ -462,7 +462,8 @@ func (t *tx) retryOrEnd(row *Occurrence, state OccurrenceState, why string, perm
 	tries := row.tries()
 	isSpared := unsent && tries < UnsentAttempts
 	// Claims that were lost before they started are not tries, so they have a separate limit.
-	if permanent || task == nil || tries >= task.Attempts && !isSpared || row.Attempt >= task.Attempts+maxUnstarted {
+	isExhausted := task == nil || tries >= task.Attempts && !isSpared
+	if permanent || isExhausted || row.Attempt >= task.Attempts+maxUnstarted {
 		t.end(row, state, why)
 		return
 	}

@@ -96,9 +96,10 @@ func (t tracker) step(
 			if s.breaksSilence {
 				lasted = h.steady
 			}
+			hasBegun := s.event || lasted >= beginAfter
 
 			switch {
-			case !s.muted && (s.event || lasted >= beginAfter) && s.isNews(old, now):
+			case !s.muted && hasBegun && s.isNews(old, now):
 				changes = append(changes, s.replacing(old))
 			case !s.muted && h.steady >= beginAfter && s.hasNewCause(old):
 				s.Since = max(now.Add(-h.steady), old.Since+1) // A new date makes it a new episode.
@@ -140,7 +141,8 @@ func (s sighting) isNews(old *fsm.Alert, now fsm.Stamp) bool {
 
 // hasNewCause reports whether the open alert, if any, must be repeated for a cause that it does not have.
 func (s sighting) hasNewCause(old *fsm.Alert) bool {
-	return old != nil && len(old.Causes) > 0 && !s.namesOneCause && !old.Causes.Covers(s.Causes)
+	knowsCauses := old != nil && len(old.Causes) > 0
+	return knowsCauses && !s.namesOneCause && !old.Causes.Covers(s.Causes)
 }
 
 // correctsCauses reports whether the open alert, if any, should get the sighting's causes without a notification. They have been the

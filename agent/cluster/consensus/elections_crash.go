@@ -58,7 +58,8 @@ func (n crashNode) Announce(leader peer.ID, term uint64) disk.Position {
 // Succeeded implements crash.Node. It is also true if the same leader was reelected in a later term.
 func (n crashNode) Succeeded(leader peer.ID, term uint64) bool {
 	now := n.local.Leader()
-	return n.local.isLeader() || now != "" && (now != leader || n.local.raft.CurrentTerm() > term)
+	isElectedSince := now != "" && (now != leader || n.local.raft.CurrentTerm() > term)
+	return n.local.isLeader() || isElectedSince
 }
 
 // Stand implements crash.Node.

@@ -83,7 +83,9 @@ func pulseNeeds(self, leader peer.ID, servers []raft.Server) []peer.ID {
 	var out []peer.ID
 	for _, srv := range servers {
 		id := peer.ID(srv.ID)
-		if id != self && (self == leader || id == leader || weVote && votes(srv)) {
+		isEitherLeader := self == leader || id == leader
+		doBothVote := weVote && votes(srv)
+		if id != self && (isEitherLeader || doBothVote) {
 			out = append(out, id)
 		}
 	}

@@ -461,8 +461,9 @@ func (t *tx) retryOrEnd(row *Occurrence, state OccurrenceState, why string, perm
 	task := get[*Task](t.txn, tableTasks, row.Task)
 	tries := row.tries()
 	isSpared := unsent && tries < UnsentAttempts
-	// Claims that were lost before they started are not tries, so they have a separate limit.
 	isExhausted := task == nil || tries >= task.Attempts && !isSpared
+
+	// Claims that were lost before they started are not tries, so they have a separate limit.
 	if permanent || isExhausted || row.Attempt >= task.Attempts+maxUnstarted {
 		t.end(row, state, why)
 		return

@@ -392,7 +392,7 @@ func (c *LoseOccurrence) apply(t *tx) *Error {
 	row.Retry = 0
 
 	// A node that has started an attempt may have sent its call.
-	unsent := old.State == OccurrenceClaimed && levelIn(t.txn) >= LevelRetries
+	unsent := old.State == OccurrenceClaimed
 	t.retryOrEnd(&row, OccurrenceLost, clip(c.Reason, MaxOutputBytes), false, unsent)
 	return nil
 }
@@ -460,7 +460,7 @@ func (t *tx) retryOrEnd(row *Occurrence, state OccurrenceState, why string, perm
 	}
 	task := get[*Task](t.txn, tableTasks, row.Task)
 	tries := row.tries()
-	isSpared := unsent && tries < UnsentAttempts
+	isSpared := unsent && tries < UnsentAttempts && levelIn(t.txn) >= LevelRetries
 	isExhausted := task == nil || tries >= task.Attempts && !isSpared
 
 	// Claims that were lost before they started are not tries, so they have a separate limit.

@@ -332,8 +332,17 @@ func (c *PutTask) level() uint32 {
 
 func (c *PutTask) apply(t *tx) *Error { return t.putTask(&c.Task, c.If, nil) }
 
+// atLevel returns a task without the fields that the cluster's feature level lacks. Released nodes ignore them, so all nodes must.
+func (t *tx) atLevel(task Task) *Task {
+	if levelIn(t.txn) < LevelRetries {
+		task.RetryDelay = 0
+	}
+	return &task
+}
+
 // putTask creates or updates a task and records which files it writes. If writes is empty, it writes only its document.
 func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
+	is = t.atLevel(*is)
 	if cluster := t.cluster(); cluster == nil || cluster.FeatureLevel < levelNames {
 		if err := checkName("task name", is.Name); err != nil {
 			return err

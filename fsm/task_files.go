@@ -160,7 +160,7 @@ func (c *PutWritingTask) auditSummary() (string, string) {
 func (c *PutWritingTask) level() uint32 { return (&PutTask{Task: c.Task}).level() }
 
 func (c *PutWritingTask) apply(t *tx) *Error {
-	if err := checkTask(&c.Task); err != nil {
+	if err := checkTask(t.atLevel(c.Task)); err != nil {
 		return err
 	}
 

@@ -478,6 +478,16 @@ func (u *upgradeCluster) fill(ctx context.Context) {
 			u.usher(ctx, u.old, u.Agents[1], arguments(r.write)...)
 		}
 	}
+
+	// The central node adds this library a moment after its setting, so a backup that is saved at once may lack it.
+	if u.release.Level >= fsm.KindAddLogLibrary.Level() {
+		u.until(ctx, "the library of logs exists", func(ctx context.Context) error {
+			if out := u.usher(ctx, u.old, u.Agents[0], "library", "list"); !strings.Contains(out, fsm.LogLibrary) {
+				return fmt.Errorf("the libraries are %s", out)
+			}
+			return nil
+		})
+	}
 }
 
 // check makes the given agent the leader, whichever version it runs. Then it writes to each agent with one version's binary, and

@@ -148,7 +148,7 @@ var specs = []Spec{
 		"Ignore case in user names and convert them to lowercase. Use this for Windows domains."},
 	{"user.jwt_algorithms", TypeList, "ES256,EdDSA,RS256", 1, 64, nil,
 		"Accepted JWT signature algorithms: any of ES256, EdDSA, HS256 and RS256."},
-	{"user.jwt_audience", TypeText, "", 0, 256, nil, "Required audience (aud) of JWTs. Empty accepts any audience."},
+	{"user.jwt_audience", TypeText, "", 0, 256, nil, "Required audience (aud) of JWTs. If it is empty, only tokens without an audience are accepted."},
 	{"user.jwt_claim", TypeText, "sub", 1, 64, nil, "JWT claim that contains the user name."},
 	{"user.jwt_cookie", TypeText, "", 0, 64, nil, "Cookie that contains the JWT. If set, it is used instead of user.jwt_header."},
 	{"user.jwt_header", TypeText, "Authorization", 1, 64, nil, "Request header that contains the JWT, with or without the prefix Bearer."},
@@ -243,7 +243,8 @@ var laterSpecs = map[uint32][]Spec{
 			"Library files that the portal lists as documents, such as documents/*.csv,apps/*.qvw. A document's name is its path in " +
 				"the library, without .csv."},
 		{"sign_in.access", TypeEnum, "signed-in", 0, 0, []string{"signed-in", "open", AccessGranted},
-			"Who may reach the engines. If user.source is sign-in, 'signed-in' admits all signed-in users, and 'open' admits everyone. " +
+			"Who may reach the engines. If user.source is sign-in, header or jwt, 'signed-in' admits all identified users, " +
+				"and 'open' admits everyone. " +
 				"With any user.source, 'granted' admits only the users that grants name."},
 		{"sign_in.consoles", TypeList, "", 0, 2 * kib, nil,
 			"URLs of the consoles whose users sign in through sign_in.url, such as https://bi1.example.com:14748."},

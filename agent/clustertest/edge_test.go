@@ -146,31 +146,18 @@ func TestEdgePublishesNoApplicationByDefault(t *testing.T) {
 	})
 }
 
-func TestStatusAndDoctorReportAnonymousEdgeUsers(t *testing.T) {
+func TestEdgeAdmitsNoOneWhoBypassesTheIdentifyingProxy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, sharedCertificates)
-		n := c.Node(1)
+		set(t, c.Node(1), "user.source", "header")
+		set(t, c.Node(1), "edge.serves", "true")
 		c.connectEdge()
-		expect := func(when string, want bool) {
-			t.Helper()
-			c.Settle()
-			s, err := n.API().Status(t.Context())
-			warned := slices.ContainsFunc(s.Alarms, func(w api.Warning) bool { return w.ID == "notice/n1/anonymous+at+edges" })
-			lines, _ := runDoctor(t, n)
-			listed := slices.ContainsFunc(lines, func(l api.Line) bool { return l.Check == "anonymous at edges" })
-			if err != nil || warned != want || listed != want {
-				t.Errorf("%s: status warns %v (%v) and doctor %v, want %v", when, warned, err, listed, want)
-			}
+		c.Settle()
+
+		if got, body := c.fetchAt(edgeUsers, "https://bi.example/doc/sales"); got != http.StatusForbidden {
+			t.Errorf("GET through the edge: %d %s, want 403", got, body)
 		}
-		set(t, n, "user.source", "header")
-		expect("before publishing", false)
-		set(t, n, "edge.serves", "true")
-		expect("after publishing", true)
-		if _, err := n.API().PutGrant(t.Context(), "all", api.GrantSpec{Document: "*", To: []string{"anyone"}}); err != nil {
-			t.Fatal(err)
-		}
-		expect("with a grant", false)
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -106,5 +107,47 @@ func userCases(keys string) []settingCase {
 		}},
 		{key: "user.jwt_audience", value: "bi", requires: jwt, inEffect: refused},
 		{key: "user.jwt_issuer", value: "https://id.example", requires: jwt, inEffect: refused},
+	}
+}
+
+func TestRequestThatNamesNoUserIsRefusedUnlessAccessIsOpen(t *testing.T) {
+	t.Parallel()
+	for source, refusal := range map[string]int{"header": http.StatusForbidden, "jwt": http.StatusUnauthorized} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(t, 1)
+			n := c.Node(1)
+			for _, s := range [][2]string{
+				{"door.trusted_networks", "10.9.9.0/24"}, {"user.jwt_keys", keyFile(t)}, {"user.jwt_algorithms", "HS256"}, {"user.source", source},
+			} {
+				set(t, n, s[0], s[1])
+			}
+			ada := []string{"X-Forwarded-User", "ada", "Authorization", "Bearer " + signedToken(t, map[string]any{"sub": "ada"})}
+			expect := func(when string, anonymous int) {
+				t.Helper()
+				c.Settle()
+				got := c.NewBrowser(n).Get("/doc/sales")
+				route, err := n.API().ExplainRoute(t.Context(), api.RouteQuery{Path: "/doc/sales"}, "")
+				if got.status != anonymous || err != nil || (route.Refused == "") != (anonymous == http.StatusOK) {
+					t.Errorf("%s, %s: an anonymous GET gave %v, explained as %q (%v), want %d", source, when, got, route.Refused, err, anonymous)
+				}
+			}
+
+			expect("by default", refusal)
+			if got := c.NewBrowser(n).Get("/doc/sales", ada...); got.status != http.StatusOK {
+				t.Errorf("%s: GET as ada gave %v, want 200", source, got)
+			}
+
+			set(t, n, "door.trusted_networks", "192.0.2.0/24")
+			c.Settle()
+			if got := c.NewBrowser(n).Get("/doc/sales", ada[:2]...); got.status != refusal {
+				t.Errorf("%s: GET with the header from another network gave %v, want %d", source, got, refusal)
+			}
+
+			set(t, n, "sign_in.access", "open")
+			expect("with open access", http.StatusOK)
+
+			c.succeeds(n.API().PutGrant(t.Context(), "all", api.GrantSpec{Document: "*", To: []string{"anyone"}}))
+			expect("with a grant to anyone", http.StatusOK)
+		})
 	}
 }

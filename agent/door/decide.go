@@ -28,6 +28,8 @@ func (s *Settings) Decide(target, document, user string, in func(group string) b
 	switch {
 	case user == "" && s.needsSignIn():
 		return Decision{Refused: page.SignInRequired}
+	case user == "" && s.User.Required:
+		return Decision{Refused: s.User.refuseAnonymous()}
 	case s.Grants == nil:
 		return Decision{}
 	case len(s.Session.Documents) > 0 && !addDocument() && !r.readLoosely(nil, addDocument): // Without patterns, no request names a document.

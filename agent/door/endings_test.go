@@ -458,3 +458,23 @@ func TestTimeoutAfterAnICMPErrorIsAStall(t *testing.T) {
 		}
 	}
 }
+
+func TestRequiringAUserEndsOnlyAnonymousStreams(t *testing.T) {
+	for _, isAnonymous := range []bool{true, false} {
+		bubbleWith(t, 1, func(*node, *Config) {}, func(s *testCluster) {
+			at, b := s.nodes[0], s.byTimedToken("ada/10m")
+			defer b.closeConnections()
+			if isAnonymous {
+				delete(b.cookies, "id")
+			}
+			s.openAt(b, at, at)
+			ended := s.openOne(b, at, at, "/ws")
+
+			s.change(func(c *Settings) { c.User.Required = true })
+			time.Sleep(30 * time.Second)
+			if ended() != isAnonymous {
+				t.Errorf("anonymous %t: the WebSocket has ended: %t", isAnonymous, ended())
+			}
+		})
+	}
+}

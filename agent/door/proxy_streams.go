@@ -376,6 +376,8 @@ func (a *admission) stillAllowed(set *Settings, outs *pass.SignOuts) bool {
 	switch {
 	case now == nil, a.edge && !now.Published:
 		return false
+	case now.User.Required:
+		return a.User != ""
 	case now.Grants == nil:
 		return !a.unsigned || !now.needsSignIn()
 	case g == nil, g.holder == nil && !a.meansTheSameIn(now): // The stream cannot be checked. An authorized client reconnects.

@@ -32,6 +32,7 @@ type UserSettings struct {
 	proxied bool
 	service *authService // if set, it is used instead of a header or cookie
 
+	Required bool     // requests in which the header or cookie names no user are refused
 	Identify Identify // if set, it overrides Config.Identify
 }
 
@@ -48,6 +49,17 @@ func (u *UserSettings) none() bool { return u.lower == "" && u.cookie == "" }
 
 // readsToken reports whether clients identify their users with a token of their own.
 func (u *UserSettings) readsToken() bool { return !u.none() && !u.proxied }
+
+// refuseAnonymous returns the problem of a request that names no user, or nil if it may continue.
+func (u *UserSettings) refuseAnonymous() *page.Problem {
+	switch {
+	case !u.Required:
+		return nil
+	case u.proxied: // No credential would help a client that has bypassed the proxy.
+		return page.NoUser
+	}
+	return page.NoToken
+}
 
 // reads reports whether the user is read from the named header.
 func (u *UserSettings) reads(name []byte) bool {
@@ -85,20 +97,24 @@ func (d *Door) identifyUser(r *request) *page.Problem {
 	}
 	// Anyone could forge a proxy's header, so it is ignored unless it comes from a trusted network.
 	if u.none() || identify == nil || u.proxied && !r.client.trusted {
-		return nil
+		return u.refuseAnonymous()
 	}
 	value, times := r.userValue()
 	switch {
 	case times > 1: // refuse several values, because the door and the engine might read different ones
 		return page.BadRequest
 	case len(value) == 0:
-		return nil
+		return u.refuseAnonymous()
 	}
 	name, ends, err := r.conn.user(identify, r.set, value, r.began)
 	if err != nil {
 		d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.Text).Msg("cannot identify the user")
 		return page.BadToken
 	}
+	if len(name) == 0 {
+		return u.refuseAnonymous()
+	}
+
 	r.user, r.tokenEnds = name, ends
 	return nil
 }

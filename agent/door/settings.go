@@ -191,7 +191,7 @@ func (s *Settings) forBalancer() balancer.Application {
 
 // private reports whether the engines' responses are restricted to certain users.
 func (s *Settings) private() bool {
-	return s.Grants != nil || s.SignIn != nil && !s.SignIn.Open || s.User.service != nil
+	return s.Grants != nil || s.SignIn != nil && !s.SignIn.Open || s.User.Required || s.User.service != nil
 }
 
 // ClosedSettings returns settings that refuse every user as not ready. They stand in for settings that cannot be used, because the

@@ -134,29 +134,23 @@ func TestEngineOwnersAreMatchedOnceAndCached(t *testing.T) {
 
 func TestApplicationThatCannotIdentifyUsersIsReported(t *testing.T) {
 	for _, c := range []struct {
-		name              string
-		cluster, own      string // user.source of the cluster and of the application
-		keys              bool
-		problem, audience string // the beginning of the texts; "" for none
+		name         string
+		cluster, own string // user.source of the cluster and of the application
+		keys         bool
+		problem      string // the beginning of the text; "" for none
 	}{
-		{"nobody is to be known", "none", "none", false, "", ""},
-		{"tokens without keys", "none", "jwt", false, "user.source of application bi is jwt", "set user.jwt_audience of application bi "},
-		{"tokens with keys", "none", "jwt", true, "", "set user.jwt_audience of application bi "},
-		{"tokens of all", "jwt", "jwt", false, "user.source is jwt", "set user.jwt_audience to"},
-		{"a header that nobody may send", "none", "header", false, "user.source of application bi is header", ""},
+		{"nobody is to be known", "none", "none", false, ""},
+		{"tokens without keys", "none", "jwt", false, "user.source of application bi is jwt"},
+		{"tokens with keys", "none", "jwt", true, ""},
+		{"tokens of all", "jwt", "jwt", false, "user.source is jwt"},
+		{"a header that nobody may send", "none", "header", false, "user.source of application bi is header"},
 	} {
 		v := viewWith(t, &fsm.SetSetting{Key: "user.source", Value: c.cluster}, &fsm.PutApplication{Application: fsm.Application{
 			Name: "bi", Hosts: []string{"bi.example"}, Engines: []string{"bi*"}, Settings: []fsm.Pair{{Key: "user.source", Value: c.own}},
 		}})
-		audience := ""
-		for _, w := range UserWarnings(v) {
-			audience = w.Next
-		}
 		problem := identificationProblem(v, c.keys)
-		if !strings.HasPrefix(problem, c.problem) || !strings.HasPrefix(audience, c.audience) || (problem == "") != (c.problem == "") ||
-			(audience == "") != (c.audience == "") {
-			t.Errorf("%s: the problem is %q and the advice %q, want the prefixes %q and %q",
-				c.name, problem, audience, c.problem, c.audience)
+		if !strings.HasPrefix(problem, c.problem) || (problem == "") != (c.problem == "") {
+			t.Errorf("%s: the problem is %q, want the prefix %q", c.name, problem, c.problem)
 		}
 	}
 }

@@ -111,7 +111,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 		return nil, err
 	}
 	s := &door.Settings{
-		User: userField(v), Identity: identityHeaders(fsm.DoorIdentityHeaders.In(v)),
+		User: userField(v, a), Identity: identityHeaders(fsm.DoorIdentityHeaders.In(v)),
 		Portal: portalSettings(v, a), Rewrite: rewriteSettings(v), Published: v.Published(a),
 		HTTPS: v.HTTPS(a), HTTPSPending: v.HTTPSPending(a), HTTPSPort: int(fsm.DoorHTTPSPort.In(v)),
 		Session: door.SessionSettings{
@@ -246,17 +246,21 @@ func validOwnPath(p string) bool {
 	return word != "." && word != ".." && word != ".well-known" && strings.Trim(word, "abcdefghijklmnopqrstuvwxyz0123456789.-_~") == ""
 }
 
-// userField returns the header or cookie that identifies the user of a request.
-func userField(v fsm.View) door.UserSettings {
+// userField returns the header or cookie that identifies the users of an application (nil for the default one).
+func userField(v fsm.View, a *fsm.Application) (field door.UserSettings) {
 	switch source, cookie := fsm.UserSource.In(v), fsm.UserJWTCookie.In(v); {
 	case source == fsm.SourceHeader:
-		return door.UserHeader(fsm.UserHeader.In(v), true)
+		field = door.UserHeader(fsm.UserHeader.In(v), true)
 	case source == fsm.SourceJWT && cookie != "":
-		return door.UserCookie(cookie)
+		field = door.UserCookie(cookie)
 	case source == fsm.SourceJWT:
-		return door.UserHeader(fsm.UserJWTHeader.In(v), false)
+		field = door.UserHeader(fsm.UserJWTHeader.In(v), false)
+	default:
+		return field
 	}
-	return door.UserSettings{}
+
+	field.Required = v.Access(a) == fsm.ToSignedIn // Grants decide for themselves, because they may admit anyone.
+	return field
 }
 
 // rewriteSettings returns how engines' responses are rewritten, or nil if they are not.

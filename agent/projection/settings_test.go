@@ -172,12 +172,9 @@ func TestRiskyIdentitySettingsCauseWarnings(t *testing.T) {
 		{"the headers are named", []string{"door.trusted_networks", "10.0.0.0/8", identityHeadersKey, "Remote-User"}, nil},
 		{"no header may pass", []string{"door.trusted_networks", "10.0.0.0/8", identityHeadersKey, ""}, nil},
 		{"all headers may pass", []string{"door.trusted_networks", "10.0.0.0/8", identityHeadersKey, "*"}, nil},
-		{"tokens for any audience", []string{"user.source", "jwt"}, []string{noticeAudience}},
 		{"engines get identities, but users are anonymous", []string{"engine.identity", "shiny"}, []string{noticeAssertion}},
-		{"no header and any audience", []string{"engine.identity", "headers", "user.source", "jwt"}, []string{noticeAudience, noticeAssertion}},
 		{"a proxy identifies the users", []string{"engine.identity", "shiny", "user.source", "header"}, nil},
 		{"no header for the identity", []string{"engine.identity", "headers", "user.source", "header"}, []string{noticeAssertion}},
-		{"tokens for this application", []string{"user.source", "jwt", "user.jwt_audience", "bi"}, nil},
 	} {
 		var got []string
 		for _, w := range UserWarnings(viewOf(t, c.settings...)) {

@@ -26,8 +26,6 @@ const (
 	noticeUsers    = "users"
 	noticeUserKeys = "user keys"
 	noticeIdentity = "identity headers"
-	noticeAudience = "token audience"
-	noticeBypass   = "anonymous at edges"
 
 	identityHeadersKey = string(fsm.DoorIdentityHeaders)
 
@@ -117,7 +115,7 @@ func identificationProblem(v fsm.View, keys bool) string {
 				" is true, but user.jwt_keys, user.jwt_issuer or user.jwt_audience is not set, so programs cannot authenticate with a JWT"
 		case source == fsm.SourceHeader && len(fsm.DoorTrustedNetworks.In(own.View)) == 0:
 			return "user.source" + own.of +
-				" is header, but door.trusted_networks is empty, so the header is ignored and all users are anonymous"
+				" is header, but door.trusted_networks is empty, so the header is ignored and no user is identified"
 		}
 		if why := forwardAuthProblem(own); why != "" {
 			return why
@@ -146,29 +144,13 @@ func UserWarnings(v fsm.View) []Warning {
 			"set door.identity_headers to the headers that your proxies set themselves, or to * if they remove all others",
 		})
 	}
-	for _, own := range appViews(v) {
-		// Without an audience, tokens for other applications are accepted too (RFC 7519 4.1.3).
-		if fsm.UserSource.In(own.View) == fsm.SourceJWT && fsm.UserJWTAudience.In(own.View) == "" {
-			out = append(out, Warning{
-				noticeAudience, "users' tokens are accepted even if they were issued for a different application",
-				"set user.jwt_audience" + own.of + " to the aud claim of your tokens",
-			})
-			break // report only the first application
-		}
-	}
-	if names := grant.Bypassed(v); len(names) > 0 {
-		out = append(out, Warning{
-			noticeBypass, "application " + strings.Join(names, ", ") + ": " + grant.BypassText,
-			"set up sign-in, add grants (to anyone, if this is intended), or set edge.serves to false",
-		})
-	}
 	return slices.Concat(out, assertionWarning(v), senseWarning(v))
 }
 
 // warnOfUsers shows UserWarnings in the node's status.
 func (p *Projection) warnOfUsers(v fsm.View) {
 	warnings := UserWarnings(v)
-	for _, about := range []string{noticeIdentity, noticeAudience, noticeBypass, noticeAssertion, noticeSenseScope} {
+	for _, about := range []string{noticeIdentity, noticeAssertion, noticeSenseScope} {
 		at := slices.IndexFunc(warnings, func(w Warning) bool { return w.About == about })
 		if at < 0 {
 			p.Notices.Clear(about)
@@ -357,7 +339,7 @@ func checkForwardAuthHeader(name string) error {
 }
 
 // takesSignedTokens reports whether programs may authenticate with a JWT to an application that requires sign-in. Issuer and
-// audience are required. Without them, any token signed with the keys would be accepted, even one meant for another service.
+// audience are required. Without them, a token that is meant for another service, but names none, would be accepted.
 func takesSignedTokens(v fsm.View) bool {
 	return wantsSignedTokens(v) && fsm.UserJWTIssuer.In(v) != "" && fsm.UserJWTAudience.In(v) != ""
 }

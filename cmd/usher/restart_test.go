@@ -29,6 +29,8 @@ func newRestartingAPI(t *testing.T) *restartingAPI {
 		r.answers[route] = func(*http.Request) answer { return answer{status: 200, body: f()} }
 	}
 	r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.StartLevel})
+	r.on("GET /v1/settings", api.List[api.Setting]{})
+	r.on("GET /v1/applications", api.List[api.Application]{})
 	r.on("GET /v1/status", api.Status{Node: api.Ref{ID: "a"}, Quorum: true, Servers: api.Servers{Voters: 3, Reachable: 3}})
 	respond("GET /v1/nodes", func() any { return api.List[api.Node]{Items: []api.Node{*r.nodes["c"], *r.nodes["b"], *r.nodes["a"]}} })
 	for _, name := range []string{"a", "b", "c"} {
@@ -197,6 +199,39 @@ func TestRestartBelowTheStartLevelStopsNothingAndNamesTheObstacle(t *testing.T) 
 			if code, said, got := r.run(newFixture(t), flags); code != 1 || got != "" || !strings.Contains(said, tt.want) {
 				t.Errorf("%s: exit %d after restarting %q:\n%s\nwant 1, no restart, and %q", flags, code, got, said, tt.want)
 			}
+		}
+	}
+}
+
+func TestUpgradeDoesNotBeginWhileTokensHaveNoAudience(t *testing.T) {
+	type settings = map[string]string
+	const source, audience = "user.source", "user.jwt_audience"
+	for _, tt := range []struct {
+		level        uint32
+		cluster, own settings
+		want         string // the applications that the refusal names; "" for no refusal
+	}{
+		{15, settings{source: "jwt"}, nil, "wiki, default"},
+		{15, nil, settings{source: "jwt"}, "wiki"},
+		{15, settings{source: "jwt"}, settings{audience: "wiki"}, "default"},
+		{15, settings{source: "jwt", audience: "bi"}, settings{audience: ""}, "wiki"},
+		{15, settings{audience: "bi"}, settings{source: "jwt"}, ""},
+		{16, settings{source: "jwt"}, nil, ""},
+	} {
+		r := newRestartingAPI(t)
+		var all api.List[api.Setting]
+		for key, value := range tt.cluster {
+			all.Items = append(all.Items, api.Setting{Key: key, Value: value})
+		}
+		wiki := api.Application{Name: "wiki", ApplicationSpec: api.ApplicationSpec{Settings: tt.own}}
+		r.on("GET /v1/cluster", api.Cluster{FeatureLevel: tt.level})
+		r.on("GET /v1/settings", all)
+		r.on("GET /v1/applications", api.List[api.Application]{Items: []api.Application{wiki}})
+
+		code, said, got := r.run(newFixture(t), "--all --yes")
+		isRefused := code == 1 && got == "" && strings.Contains(said, "is empty for application "+tt.want+"\n")
+		if tt.want != "" && !isRefused || tt.want == "" && got != "abc" {
+			t.Errorf("%+v: exit %d after restarting %q:\n%s", tt, code, got, said)
 		}
 	}
 }

@@ -86,12 +86,14 @@ func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api
 // admitted returns the value of sign_in.access that describes whom an application admits, given its source of users.
 func admitted(v fsm.View, a *fsm.Application) string {
 	switch source := fsm.UserSource.In(v.For(a)); {
-	case v.Access(a) == fsm.AccessGranted, source == fsm.SourceSignIn:
-		return v.Access(a)
+	case v.Access(a) == fsm.AccessGranted:
+		return fsm.AccessGranted
 	case source == fsm.SourceForwardAuth:
 		return fsm.ToSignedIn
+	case source == fsm.SourceNone:
+		return "open"
 	}
-	return "open"
+	return v.Access(a)
 }
 
 // startPage returns an application's URL with the scheme and port of the URL like, or "" if it has no definite host.

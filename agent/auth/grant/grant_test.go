@@ -322,38 +322,15 @@ func TestRemovingLocalUserWarnsIfDirectoryUserWouldInheritTheirRights(t *testing
 	}
 }
 
-func TestConfirmationSaysThatEdgeUsersAreAnonymous(t *testing.T) {
+func TestAdmittingAnonymousUsersWidensAccessWhateverIdentifiesUsers(t *testing.T) {
 	set := func(key, value string) fsm.Command { return &fsm.SetSetting{Key: key, Value: value} }
-	serves, header := set(settingEdge, "true"), set(settingSource, "header")
-	granted := &fsm.PutGrant{Grant: fsm.Grant{Name: "all", Document: "*", To: []string{"user:ada"}}}
-	for _, c := range []struct {
-		name   string
-		before []fsm.Command
-		change fsm.Command
-		want   string // the setting that the text is attributed to; "" for no text
-	}{
-		{"publish with a header", []fsm.Command{header}, serves, settingEdge},
-		{"publish with tokens", []fsm.Command{set(settingSource, "jwt")}, serves, settingEdge},
-		{"change the source afterwards", []fsm.Command{serves}, header, settingSource},
-		{"stop requiring grants", []fsm.Command{header, granted, serves}, set(settingAccess, "signed-in"), settingAccess},
-		{"remove the last grant, which admits no one", []fsm.Command{header, granted, serves}, &fsm.RemoveGrant{Name: "all"}, ""},
-		{"publish with grants", []fsm.Command{header, granted}, serves, ""},
-		{"publish with forward-auth", []fsm.Command{set(settingSource, "forward-auth")}, serves, ""},
-		{"publish without users", nil, serves, ""},
-		{"change the source without publishing", nil, header, ""},
-	} {
-		before := newState(t, c.before...)
-		after, got := preview(t, before, c.change), ""
-		for _, w := range Widened(before, after) {
-			if strings.Contains(w.Text, "through an edge are anonymous") {
-				got += w.Setting
+	for _, source := range []string{fsm.SourceSignIn, fsm.SourceHeader, fsm.SourceJWT} {
+		for key, value := range map[string]string{settingAccess: "open", settingSource: fsm.SourceNone} {
+			before := newState(t, set(settingSource, source))
+			got := Widened(before, preview(t, before, set(key, value)))
+			if len(got) != 1 || got[0].Setting != key {
+				t.Errorf("with the source %s, Widened by %s=%s = %v, want one widening by that setting", source, key, value, got)
 			}
-		}
-		if got != c.want || (len(Bypassed(after)) > 0) != (c.want != "") {
-			t.Errorf("%s: the text is attributed to %q and Bypassed returns %q, want %q", c.name, got, Bypassed(after), c.want)
-		}
-		if again := Widened(after, preview(t, after, set("site.title", "Example"))); len(again) > 0 {
-			t.Errorf("%s: an unrelated change reports %v, want nothing", c.name, again)
 		}
 	}
 }

@@ -60,24 +60,6 @@ func PublicOnly(v fsm.View, a *fsm.Application) string {
 	return ""
 }
 
-// BypassText explains what happens in the applications that Bypassed returns.
-const BypassText = "users who come through an edge are anonymous and are admitted, because they bypass the proxy that " + settingSource +
-	" relies on, and no grant is required"
-
-// Bypassed returns the names of the published applications that expect a proxy to identify users, but do not require a user.
-func Bypassed(v fsm.View) []string {
-	var out []string
-	for _, a := range v.DefaultAndApplications() {
-		if !v.Published(a) { // Skip unpublished applications early, because policyOf is slow: it reads all grants.
-			continue
-		}
-		if p := policyOf(v, a); p.bypassed() {
-			out = append(out, p.name)
-		}
-	}
-	return out
-}
-
 // Lockout is an application whose configuration refuses every user.
 type Lockout struct {
 	Application *fsm.Application // nil for the default one

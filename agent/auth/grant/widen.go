@@ -42,9 +42,7 @@ func (p policy) granted() bool { return p.Access(p.app) == fsm.AccessGranted }
 // needsUser reports whether requests without a known user are refused.
 func (p policy) needsUser() bool {
 	source := fsm.UserSource.In(p.View)
-	mustSignIn := source == fsm.SourceSignIn && p.Access(p.app) != "open"
-	needsGrant := source != fsm.SourceNone && p.granted()
-	return source == fsm.SourceForwardAuth || mustSignIn || needsGrant
+	return source == fsm.SourceForwardAuth || source != fsm.SourceNone && p.Access(p.app) != "open"
 }
 
 // limit is a setting that can keep requests out.
@@ -208,7 +206,6 @@ func (p policy) widenedBy(next policy) []api.Widening {
 	if !p.Published(p.app) && next.Published(next.app) {
 		out = append(out, changed(settingEdge, "false", "true", "admits users who come through an edge"))
 	}
-	out = append(out, p.bypassedBy(next)...)
 	source, nextSource := fsm.UserSource.In(p.View), fsm.UserSource.In(next.View)
 	hasGrants := p.granted() && len(next.grants) > 0
 	usesNames := hasGrants || len(p.rules()) > 0
@@ -244,31 +241,6 @@ func (p policy) widenedBy(next policy) []api.Widening {
 		out = append(out, api.Widening{Text: "its documents get other names there, so the rules about them no longer apply"})
 	}
 	return out
-}
-
-// bypassed reports whether users can avoid the proxy that identifies them by coming through an edge, and are still admitted.
-func (p policy) bypassed() bool {
-	source := fsm.UserSource.In(p.View)
-	return (source == fsm.SourceHeader || source == fsm.SourceJWT) && p.Published(p.app) && !p.needsUser()
-}
-
-// bypassedBy returns a widening if users can bypass the identifying proxy under the next policy, but not under p. The widening names
-// the setting whose change causes this, so that a request to change that setting is not mistaken for a side effect.
-func (p policy) bypassedBy(next policy) []api.Widening {
-	w := api.Widening{Setting: settingAccess}
-	switch source := fsm.UserSource.In(next.View); {
-	case p.bypassed() || !next.bypassed():
-		return nil
-	case !p.Published(p.app):
-		w.Setting = settingEdge
-	// The engine moves to another application, but it already had anonymous users from outside, so nothing widens.
-	case p.name != next.name && !p.needsUser():
-		return nil
-	case source != fsm.UserSource.In(p.View):
-		w.Setting = settingSource
-	}
-	w.Text = BypassText
-	return []api.Widening{w}
 }
 
 // guardsDocuments reports whether it matters to grants or rules which document a request names.

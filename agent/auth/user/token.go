@@ -29,7 +29,7 @@ var (
 	errTokenNoExpiry    = errors.New("the token has no expiry time")
 	errTokenExpired     = errors.New("the token has expired")
 	errTokenNotYetValid = errors.New("the token is not valid yet")
-	errTokenAudience    = errors.New("the token is for another audience")
+	errTokenAudience    = errors.New("the token's audience does not match user.jwt_audience")
 	errTokenIssuer      = errors.New("the token is from another issuer")
 )
 
@@ -116,7 +116,11 @@ func (c claims) validate(cfg Config, now time.Time) (time.Time, error) {
 	if cfg.Issuer != "" && c.Issuer != cfg.Issuer {
 		return time.Time{}, errTokenIssuer
 	}
-	if cfg.Audience != "" && (c.Audience == nil || !c.Audience.Contains(cfg.Audience)) {
+
+	// A token that names its audience is for no one else, even if no audience is configured (RFC 7519 4.1.3).
+	isForOthers := c.Audience != nil && !c.Audience.Contains(cfg.Audience)
+	lacksAudience := c.Audience == nil && cfg.Audience != ""
+	if isForOthers || lacksAudience {
 		return time.Time{}, errTokenAudience
 	}
 	return end.Add(leeway), nil

@@ -244,7 +244,7 @@ func TestPublicKeyCannotServeAsSharedSecret(t *testing.T) {
 	testkit.OK(t, err)
 	k := NewKeyStore(nil, at, nil)
 	k.all.Store(&keys)
-	id := New(Config{Token: true, Algorithms: []string{HS256, RS256}, Claim: "sub"}, k, at)
+	id := New(Config{Token: true, Algorithms: []string{HS256, RS256}, Claim: "sub", Audience: "bi"}, k, at)
 	for _, secret := range [][]byte{public, der, i.rsa.N.Bytes()} {
 		i.secret = secret
 		if name, _, err := id.Name(i.token(map[string]any{"alg": HS256}, validClaims())); !errors.Is(err, errTokenKey) {
@@ -372,7 +372,7 @@ func identifierOf(t *testing.T, set []byte) *Identifier {
 	testkit.OK(t, err)
 	k := NewKeyStore(nil, at, nil)
 	k.all.Store(&keys)
-	return New(Config{Token: true, Algorithms: []string{RS256, ES256, EdDSA}, Claim: "sub"}, k, at)
+	return New(Config{Token: true, Algorithms: []string{RS256, ES256, EdDSA}, Claim: "sub", Audience: "bi"}, k, at)
 }
 
 func TestHarmlessKeyQuirksAreAcceptedButWeakKeysAndOddTokensAreNot(t *testing.T) {
@@ -444,4 +444,18 @@ func TestHarmlessKeyQuirksAreAcceptedButWeakKeysAndOddTokensAreNot(t *testing.T)
 			t.Errorf("Name = %v with %d reloads, want errTokenSignature and 1", err, len(id.keys.reload))
 		}
 	})
+}
+
+func TestWithoutAConfiguredAudienceOnlyTokensThatNameNoneAreAccepted(t *testing.T) {
+	i := newIssuer(t)
+	id := i.identifier(func(c *Config) { c.Audience = "" })
+	for _, c := range []struct {
+		audience any
+		want     error
+	}{{nil, nil}, {"canteen", errTokenAudience}, {[]string{"canteen", "bi"}, errTokenAudience}, {[]string{}, errTokenAudience}} {
+		_, _, err := id.Name(i.token(map[string]any{"alg": HS256}, claimsWith("aud", c.audience)))
+		if !errors.Is(err, c.want) {
+			t.Errorf("Name of a token with aud %v: %v, want %v", c.audience, err, c.want)
+		}
+	}
 }

@@ -90,6 +90,15 @@ var (
 		Status: http.StatusUnauthorized, Code: "sign_in", Heading: "Please sign in", Title: "You need to sign in to access this page.",
 	}
 
+	NoToken = &Problem{
+		Status: http.StatusUnauthorized, Code: "no_user", Heading: "Please sign in", Title: "You need to sign in to access this page.",
+		Reason: "The request has no token, and sign_in.access is signed-in.",
+	}
+	NoUser = &Problem{
+		Status: http.StatusForbidden, Code: "no_user", Heading: "Access denied", Title: "You need to sign in to access this page.",
+		Reason: "No proxy in door.trusted_networks has named the user in user.header, and sign_in.access is signed-in.",
+	}
+
 	UnknownKey = &Problem{
 		Status: http.StatusServiceUnavailable, Code: "sign_in_key", Title: "Your sign-in cannot be verified yet. Please try again.",
 		RetryAfter: 1 * time.Second,

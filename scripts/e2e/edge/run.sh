@@ -167,7 +167,8 @@ check_trust() {
   usher application set hr --yes --setting edge.serves=true >/dev/null
   expect "it works once it is published" soon says engine=app user https://hr.example/
   settings "door.trusted_networks=$outside.0/24,$dmz.0/24,127.0.0.0/8" user.header=X-User user.source=header
-  expect "a request from a trusted address" says engine=app user --header 'X-User: boss' https://hr.example/
+  expect "a request from a trusted address is refused" says '^403$' user --output /dev/null --write-out '%{http_code}\n' \
+    --header 'X-User: boss' https://hr.example/
   expect "it has not authenticated anyone" fails says boss usher --output json session list
   insider --header 'X-User: boss' https://hr.example/ >/dev/null
   expect "the same request does inside" says boss usher --output json session list

@@ -426,11 +426,11 @@ func (c *Cluster) Finals(ctx context.Context) (final []Final, revision uint64, e
 	return final, all.Revision, nil
 }
 
-// KnowUsers makes the doors trust X-Forwarded-User from loopback, and applies license unless it is empty. It waits until every
-// agent has both changes.
+// KnowUsers makes the doors trust X-Forwarded-User from loopback, and applies license unless it is empty. Anonymous users are still
+// admitted. It waits until every agent has the changes.
 func (c *Cluster) KnowUsers(ctx context.Context, license string) error {
 	client := c.Agents[0].Client
-	for _, s := range [][2]string{{"user.source", "header"}, {"door.trusted_networks", "127.0.0.0/8"}} {
+	for _, s := range [][2]string{{"sign_in.access", "open"}, {"user.source", "header"}, {"door.trusted_networks", "127.0.0.0/8"}} {
 		if _, err := client.SetSetting(ctx, s[0], s[1]); err != nil {
 			return fmt.Errorf("set %s: %w", s[0], err)
 		}

@@ -32,6 +32,9 @@ func (d *demonstration) work(ctx context.Context) error {
 	if _, err := c.SetSetting(ctx, "door.trusted_networks", "127.0.0.0/8"); err != nil {
 		return err
 	}
+	if _, err := c.SetSetting(ctx, "sign_in.access", "open"); err != nil { // The browser that takes the pictures names no user.
+		return err
+	}
 	if _, err := c.SetSetting(ctx, "user.source", "header"); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -86,6 +87,9 @@ func nodeRestart(c *command.Call) error {
 	if cluster.FeatureLevel < fsm.StartLevel {
 		return belowStartLevel(cluster.FeatureLevel, nodes.Items)
 	}
+	if err := checkAudiences(c, cluster.FeatureLevel); err != nil {
+		return err
+	}
 	targets, rises, err := planRestarts(c, nodes.Items, one.ID, cluster.FeatureLevel)
 	if err != nil {
 		return err
@@ -136,6 +140,47 @@ func belowStartLevel(level uint32, nodes []api.Node) error {
 			"stop all agents and start them with this version, or upgrade to 0.10.0 first")
 	}
 	return refuse("until "+central+" has saved a snapshot", "usher status on that node says why it cannot")
+}
+
+// audienceLevel is the first feature level at which every door refuses a JWT whose audience is not the configured one.
+const audienceLevel = 16
+
+// checkAudiences refuses an upgrade after which the doors would reject the JWTs that they accept now.
+func checkAudiences(c *command.Call, level uint32) error {
+	if level >= audienceLevel {
+		return nil
+	}
+
+	settings, err := command.Invoke(c, c.API.Settings)
+	if err != nil {
+		return err
+	}
+	applications, err := command.ListAll(c, c.API.Applications)
+	if err != nil {
+		return err
+	}
+
+	inherited := map[string]string{}
+	for _, s := range settings.Items {
+		inherited[s.Key] = s.Value
+	}
+
+	var names []string
+	for _, a := range append(applications.Items, api.Application{Name: fsm.DefaultApplication}) {
+		own := maps.Clone(inherited)
+		maps.Copy(own, a.Settings)
+		if own[string(fsm.UserSource)] == fsm.SourceJWT && own[string(fsm.UserJWTAudience)] == "" {
+			names = append(names, a.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+
+	return command.Failed("set user.jwt_audience to the aud claim of your tokens; if they have none, drain each node with --until-restart "+
+		"and restart its services yourself; nothing was restarted",
+		"this version would refuse every token that names an audience, because user.jwt_audience is empty for application %s",
+		strings.Join(names, ", "))
 }
 
 // announceRestarts warns of the open pages that the restarts end unless their users leave in time.

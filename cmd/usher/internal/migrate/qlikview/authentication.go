@@ -105,7 +105,7 @@ func (p *Plan) users(a Authentication, now State) {
 		addManualStep(header, "header "+header.Text,
 			"the header is accepted only from trusted proxies; list them with usher setting set door.trusted_networks NETWORKS")
 	}
-	if a.Level.Text == "login" && a.Type.Text != "header" {
+	if a.Level.Text == "login" {
 		addManualStep(a.Level, "users who do not log in", "to allow anonymous access, run usher setting set sign_in.access open")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
@@ -159,7 +160,7 @@ func TestNewPasswordEndsALocalUsersLockout(t *testing.T) {
 	})
 }
 
-func TestDirectoryThatWithholdsWhoIsDisabledFailsItsTestButCanBeUsed(t *testing.T) {
+func TestDirectoryThatWithholdsWhoIsDisabledFailsItsTestAndRechecksByPassword(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1)
@@ -184,6 +185,41 @@ func TestDirectoryThatWithholdsWhoIsDisabledFailsItsTestButCanBeUsed(t *testing.
 		used, err := client.UseProvider(t.Context(), "corp", api.ProviderUse{URL: signInURL})
 		if err != nil || !slices.Contains(used.Warnings, test.Problem) {
 			t.Errorf("UseProvider() = %+v, %v; want success, with the test's problem as a warning", used, err)
+		}
+
+		c.Settle()
+		b := c.NewBrowser(c.Node(1))
+		b.submitPassword(b.passwordForm(), "ada", "ada pass")
+		b.Navigate("/doc/sales")
+		sessions := func() []api.Session {
+			list, err := client.Sessions(t.Context(), api.SessionFilter{})
+			testkit.OK(t, err)
+			return list.Items
+		}
+		before := sessions()
+		recheck := func(want int) {
+			t.Helper()
+			for range 7 { // The session stays in use, and requests of scripts are never rechecked.
+				time.Sleep(10 * time.Minute)
+				if r := b.Get("/doc/sales"); r.status != http.StatusOK {
+					t.Fatalf("a script's request: %v, want 200", r)
+				}
+			}
+			if r := b.submitPassword(b.passwordForm(), "ada", "ada pass"); r.status != want {
+				t.Fatalf("the password at the recheck: %v, want %d", r, want)
+			}
+		}
+
+		recheck(http.StatusOK)
+		r, after := b.Navigate("/doc/sales"), sessions()
+		if r.status != http.StatusOK || len(before) != 1 || len(after) != 1 || after[0].ID != before[0].ID {
+			t.Errorf("after the recheck: %v in the sessions %v, want 200 in %v", r, after, before)
+		}
+
+		directory.Lock(func() { directory.Entries[1].Refused = "AcceptSecurityContext error, data 533, v2580" })
+		recheck(http.StatusForbidden)
+		if r := b.Navigate("/doc/sales"); r.status != http.StatusSeeOther {
+			t.Errorf("a page of the disabled user: %v, want 303", r)
 		}
 	})
 }

@@ -41,6 +41,8 @@ type fakeAccounts struct {
 	looked int
 	slow   time.Duration
 	down   bool
+
+	withholds bool // it does not say who is disabled
 }
 
 func (f *fakeAccounts) change(name string, change func(*person)) {
@@ -100,6 +102,9 @@ func (f *fakeAccounts) Again(ctx context.Context, subject string) (*account.User
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.withholds {
+		return nil, account.ErrWithheld
+	}
 	name := strings.TrimPrefix(subject, "id of ")
 	return f.user(name, f.people[name])
 }
@@ -421,6 +426,18 @@ func TestSecondaryHostUsesSignInHostsPasswordForm(t *testing.T) {
 			t.Errorf("the recheck redirects to %q after %d lookups, want the same page after 1", to, people.looked)
 		}
 		further.ok(s.nodes[2], "/doc/a", "Accept", "text/html")
+
+		// If the directory cannot say that the user is still enabled, the recheck leads to the form on the sign-in host.
+		people.change("ada", func(*person) { people.withholds = true })
+		time.Sleep(time.Hour + time.Second)
+		s.formAt(b, s.nodes[1], path(further.get(s.nodes[0], "/doc/a", "Accept", "text/html").header.Get("Location"), "app.example.test"))
+
+		// A frame cannot show the form. It continues only inside a page of the same site, which asks at its next load.
+		for site, want := range map[string]int{"same-origin": http.StatusOK, "same-site": http.StatusUnauthorized} {
+			if a := further.get(s.nodes[0], "/doc/a", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", site); a.status != want {
+				t.Errorf("a %s frame that is due for a recheck = %d %v, want %d", site, a.status, a.header, want)
+			}
+		}
 	})
 }
 

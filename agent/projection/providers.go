@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,7 +29,7 @@ func directoryConfig(row *fsm.Provider) ldap.Config {
 
 const watchEvery = 30 * time.Second
 
-// watchDirectory periodically retries an LDAP directory that has failed, and reports what it withholds, until ctx ends.
+// watchDirectory periodically retries an LDAP directory that has failed, until ctx ends.
 func (p *Projection) watchDirectory(ctx context.Context) {
 	for {
 		select {
@@ -37,7 +39,6 @@ func (p *Projection) watchDirectory(ctx context.Context) {
 		}
 		if d := p.watched.Load(); d != nil {
 			d.Watch(ctx)
-			p.Notices.Set("directory permission", d.Warning(), p.Now())
 		}
 	}
 }
@@ -49,6 +50,8 @@ func (p *Projection) openDirectory(v fsm.View, row *fsm.Provider) (*ldap.Directo
 	if c.BindPassword, err = p.providerSecret(v, row); err != nil {
 		return nil, err
 	}
+	inputs := grantInputsIn(v)
+	c.Groups = slices.Sorted(maps.Keys(inputs.groupsNamed()))
 	c.Dial, c.Now = p.egress.DialContext, p.Now
 	return ldap.New(c)
 }

@@ -264,12 +264,16 @@ type grantInputs struct {
 	groups      map[string]bool // groups named by grants, sign_in.roles, seat groups or engine.identity_groups
 }
 
-// readGrants updates the cached grants if their inputs have changed.
-func (p *Projection) readGrants(v fsm.View) {
-	now := grantInputs{
+func grantInputsIn(v fsm.View) grantInputs {
+	return grantInputs{
 		rows: v.Grants(), names: document.NamesIn(v), ignoreCase: fsm.UserIgnoreCase.In(v),
 		operators: fsm.TextKey(fsm.SignInRoles).In(v), seats: v.SeatGroups(), identity: identityGroups(v),
 	}
+}
+
+// readGrants updates the cached grants if their inputs have changed.
+func (p *Projection) readGrants(v fsm.View) {
+	now := grantInputsIn(v)
 	if old := &p.inputs.grants; old.application != nil && slices.Equal(old.rows, now.rows) &&
 		old.names == now.names && old.ignoreCase == now.ignoreCase {
 		sameGroups := old.operators == now.operators && slices.Equal(old.seats, now.seats) && slices.Equal(old.identity, now.identity)

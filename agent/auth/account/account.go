@@ -81,7 +81,7 @@ func Fail(kind Kind, format string, args ...any) error {
 	return &Error{Kind: kind, Text: fmt.Sprintf(format, args...)}
 }
 
-// ErrWithheld means that a directory's test has failed only because usher cannot tell who is disabled. Users can still sign in.
+// ErrWithheld means that a directory does not say whether an account is disabled. Its user can still sign in with a password.
 var ErrWithheld = errors.New("the directory does not let the service account read userAccountControl")
 
 // Everybody is the allow list entry that admits every user with an account at the provider.

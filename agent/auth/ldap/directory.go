@@ -35,6 +35,7 @@ type Config struct {
 	Filter       string   // user filter, with {name} for the entered name; "" uses the usual attributes
 	NameClaim    string   // attribute with the user's name; "" means sAMAccountName or uid
 	Allow        []string // see CheckAllow
+	Groups       []string // groups that are named elsewhere, such as in grants; Try checks that they are unambiguous
 	CA           string   // CA certificates for the LDAP servers, in PEM; "" uses the system's roots
 	Dial         func(ctx context.Context, network, address string) (net.Conn, error)
 	Now          func() time.Time
@@ -49,8 +50,6 @@ type Directory struct {
 	failing atomic.Bool  // the last lookup has failed
 	down    atomic.Bool  // Watch has confirmed the failure
 	service serviceAccount
-
-	withheld atomic.Pointer[wire.Entry] // an account whose state the directory has withheld; see Warning
 }
 
 // New returns a Directory. It does not connect yet.
@@ -153,7 +152,6 @@ func (d *Directory) Watch(ctx context.Context) {
 		_, err := d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) { return nil, s.checkBase() })
 		d.down.Store(err != nil)
 	}
-	d.recheckWithheld(ctx)
 }
 
 // Fault says why users cannot sign in, as a clause that anonymous users may read. It returns "" if no such fault is known.

@@ -1,7 +1,6 @@
 package ldap
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,14 +11,14 @@ import (
 )
 
 // This file handles two things that Active Directory does not guarantee: that the service account may read who is disabled, and that a
-// name belongs to one user.
+// name belongs to one user or group.
 
-// maxAccounts limits the searches in this file.
+// maxAccounts limits the searches for accounts.
 const maxAccounts = 20
 
 func withheldError(e *wire.Entry) error {
-	return fmt.Errorf("%w of %.256q, so disabled users stay signed in: grant it that permission, "+
-		"for example through the group Pre-Windows 2000 Compatible Access", account.ErrWithheld, e.DN)
+	return fmt.Errorf("%w of %.256q, so users cannot sign in with Kerberos, and must enter their password at every recheck: "+
+		"grant it that permission, for example through the group Pre-Windows 2000 Compatible Access", account.ErrWithheld, e.DN)
 }
 
 // checkControl returns an error if the directory withholds whether an account is disabled. A global catalog always lacks accountExpires,
@@ -82,43 +81,6 @@ func (s *session) accounts(conditions string) ([]*wire.Entry, error) {
 	return found, nil
 }
 
-// noteControl remembers an account that fails checkControl. The user is still admitted, because a refusal would lock everyone out.
-func (s *session) noteControl(e *wire.Entry) {
-	if s.checkControl(e) != nil {
-		s.d.withheld.Store(e)
-	}
-}
-
-// recheckWithheld ends the Warning once the account is readable, is gone, or may no longer sign in.
-func (d *Directory) recheckWithheld(ctx context.Context) {
-	known := d.withheld.Load()
-	if known == nil {
-		return
-	}
-
-	// After an error the warning stays, and Watch reports the directory's failure.
-	_, _ = d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
-		e, err := s.bySubject(subjectOf(known))
-		isWithheld := e != nil && s.checkControl(e) != nil
-		if isWithheld {
-			isWithheld, err = s.admits(e)
-		}
-
-		if err == nil && !isWithheld {
-			d.withheld.CompareAndSwap(known, nil)
-		}
-		return nil, err
-	})
-}
-
-// Warning describes a problem with which users can still sign in, for operators. It returns "" if there is none.
-func (d *Directory) Warning() string {
-	if e := d.withheld.Load(); e != nil {
-		return withheldError(e).Error()
-	}
-	return ""
-}
-
 // checkNamesakes returns an error if another account could sign in under the same name. A global catalog covers a whole forest, but
 // sAMAccountName is unique only within a domain.
 func (s *session) checkNamesakes(e *wire.Entry, name string) error {
@@ -142,6 +104,82 @@ func (s *session) checkNamesakes(e *wire.Entry, name string) error {
 		if admits {
 			return account.Fail(account.NotAllowed, "%.256q and %.256q have the same name, and would be one user: "+
 				"give the provider --name-claim userPrincipalName", e.DN, other.DN)
+		}
+	}
+	return nil
+}
+
+// groupsNamed returns the security groups that have one of the short names, in all domains that the server covers.
+func (s *session) groupsNamed(names []string) ([]group, error) {
+	var filters []string
+	for _, name := range names {
+		filters = append(filters, "(&(objectCategory=group)(sAMAccountName="+escape(name)+"))")
+	}
+
+	// A name that is given twice can be in two searches, and its group must not look like two.
+	found, err := s.findGroups(filters)
+	slices.SortFunc(found, func(a, b group) int { return strings.Compare(a.dn, b.dn) })
+	return slices.Compact(found), err
+}
+
+// isLocal reports whether a group is in the domain of the base DN.
+func (s *session) isLocal(g group) bool { return realmOf(g.dn) == realmOf(s.base) }
+
+// meantBy returns the groups in known that a short name can mean: the one in the domain of the base DN, or else all that have the name.
+func (s *session) meantBy(name string, known []group) []group {
+	named := slices.DeleteFunc(slices.Clone(known), func(g group) bool { return !strings.EqualFold(g.name, name) })
+	if at := slices.IndexFunc(named, s.isLocal); at >= 0 {
+		return named[at : at+1]
+	}
+	return named
+}
+
+// qualify returns a user's groups, but names a group by its distinguished name if its short name means another group, or several.
+func (s *session) qualify(groups []group) ([]group, error) {
+	var foreign []string
+	for _, g := range groups {
+		if !s.isLocal(g) {
+			foreign = append(foreign, g.name)
+		}
+	}
+
+	known, err := s.groupsNamed(foreign)
+	if err != nil {
+		return nil, err
+	}
+
+	for i, g := range groups {
+		meant := s.meantBy(g.name, known)
+		ownsName := s.isLocal(g) || len(meant) == 1 && strings.EqualFold(meant[0].dn, g.dn)
+		if !ownsName {
+			groups[i].name = g.dn
+		}
+	}
+	return groups, nil
+}
+
+// checkGroupNames returns an error if the allow list or Config.Groups has a short name that matches nothing because it is ambiguous.
+func (s *session) checkGroupNames() error {
+	if !s.active {
+		return nil
+	}
+
+	names := slices.Clone(s.d.cfg.Groups)
+	for _, allow := range s.d.cfg.Allow {
+		if name, isGroup := strings.CutPrefix(allow, "group:"); isGroup {
+			names = append(names, name)
+		}
+	}
+
+	known, err := s.groupsNamed(names)
+	if err != nil {
+		return account.Fail(account.Unreachable, "cannot search for groups below %.256q: %s", s.root, explain(err))
+	}
+
+	for _, name := range names {
+		if meant := s.meantBy(name, known); len(meant) > 1 {
+			return fmt.Errorf("group:%.256s matches no one, because both %.256q and %.256q have that name: use a distinguished name instead",
+				name, meant[0].dn, meant[1].dn)
 		}
 	}
 	return nil

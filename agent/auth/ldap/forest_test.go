@@ -1,12 +1,14 @@
 package ldap_test
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/ldap"
 	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
 	"github.com/ushercluster/usher/agent/base/testkit"
@@ -16,7 +18,7 @@ func (s *server) entryOf(uid string) *ldaptest.Entry {
 	return s.Entries[slices.IndexFunc(s.Entries, func(e *ldaptest.Entry) bool { return e.DN == "uid="+uid+people })]
 }
 
-func TestDirectoryThatWithholdsWhoIsDisabledIsReported(t *testing.T) {
+func TestDirectoryThatWithholdsWhoIsDisabledAdmitsUsersOnlyByPassword(t *testing.T) {
 	for attribute, isReported := range map[string]bool{"useraccountcontrol": true, "accountexpires": false} {
 		s := activeDirectory(t)
 		ada := s.entryOf("ada")
@@ -31,18 +33,22 @@ func TestDirectoryThatWithholdsWhoIsDisabledIsReported(t *testing.T) {
 			}
 		}
 
-		_, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
+		u, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
 		testkit.OK(t, err)
-		d.Watch(t.Context())
-		if got := d.Warning(); (got != "") != isReported || d.Fault() != "" {
-			t.Errorf("without %s, the warning is %q and the fault %q, want a warning: %t, and no fault", attribute, got, d.Fault(), isReported)
+		expect := func(when string, isWithheld bool) {
+			t.Helper()
+			_, again := d.Again(t.Context(), u.Subject)
+			_, known := d.Known(t.Context(), "ada", "CORP.EXAMPLE")
+			for _, err := range []error{again, known} {
+				if errors.Is(err, account.ErrWithheld) != isWithheld || !isWithheld && err != nil {
+					t.Errorf("%s %s, the recheck gave %v and the ticket %v, want a need for the password: %t", when, attribute, again, known, isWithheld)
+				}
+			}
 		}
+		expect("without", isReported)
 
 		s.Lock(func() { ada.Attrs[attribute] = value })
-		d.Watch(t.Context())
-		if got := d.Warning(); got != "" {
-			t.Errorf("once %s is readable, the warning is %q, want none", attribute, got)
-		}
+		expect("with", false)
 	}
 }
 
@@ -85,22 +91,88 @@ func TestWithheldStateOfUsersWhoMayNotSignInIsNoFault(t *testing.T) {
 	}
 
 	_, err = d.SignIn(t.Context(), "off", "off pass", anyTry)
-	if err == nil || !strings.Contains(err.Error(), "not allowed") || d.Warning() != "" {
-		t.Errorf("the sign-in gave %v and the warning %q, want a refusal by the allow list, and no warning", err, d.Warning())
+	if err == nil || !strings.Contains(err.Error(), "not allowed") {
+		t.Errorf("the sign-in gave %v, want a refusal by the allow list", err)
 	}
 }
 
-func TestWarningAboutAWithheldStateEndsWithTheUsersAccess(t *testing.T) {
-	s := activeDirectory(t)
-	delete(s.entryOf("ada").Attrs, "useraccountcontrol")
-	d := s.directory(nil)
-	_, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
-	testkit.OK(t, err)
-	before := d.Warning()
+const (
+	inCorp = ",dc=corp,dc=example"
+	inEU   = ",dc=eu" + inCorp
+	inUS   = ",dc=us" + inCorp
+)
 
-	s.Lock(func() { s.entryOf("ada").Attrs["accountexpires"] = []string{"122756256000000000"} })
-	d.Watch(t.Context())
-	if before == "" || d.Warning() != "" {
-		t.Errorf("the warning is %q before the account has expired and %q afterward, want one only before", before, d.Warning())
+// addUser adds an enabled account to another domain of a global catalog.
+func (s *server) addUser(name, domain string) {
+	e := &ldaptest.Entry{DN: "cn=" + name + domain, Password: name + domain, Attrs: maps.Clone(s.entryOf("ada").Attrs)}
+	maps.Copy(e.Attrs, map[string][]string{"samaccountname": {name}, "userprincipalname": {name + "@" + domain}, "objectguid": {e.DN}})
+	s.Entries = append(s.Entries, e)
+}
+
+func TestShortGroupNameMeansOneGroupOfTheForest(t *testing.T) {
+	const eve, euSales = "cn=eve" + inEU, "cn=sales" + inEU
+	for name, tt := range map[string]struct {
+		base, allow           string
+		others                []string // the domains that also have a group sales, without eve
+		isMember, isAmbiguous bool
+	}{
+		"the forest's only group":          {"", "sales", nil, true, false},
+		"the base's domain has its own":    {"", "sales", []string{inCorp, inUS}, false, false},
+		"it is in the base's domain":       {inEU[1:], "SALES", []string{inCorp, inUS}, true, false},
+		"two other domains have one":       {"", "sales", []string{inUS}, false, true},
+		"a distinguished name is definite": {"", euSales, []string{inCorp, inUS}, true, false},
+	} {
+		s := activeDirectory(t)
+		s.addUser("eve", inEU)
+		for _, domain := range append(tt.others, inEU) {
+			attrs := map[string][]string{"samaccountname": {"Sales"}, "objectcategory": {"group"}}
+			if domain == inEU {
+				attrs["member"] = []string{eve}
+			}
+			s.Entries = append(s.Entries, &ldaptest.Entry{DN: "cn=sales" + domain, Attrs: attrs})
+		}
+		allowing := s.directory(func(c *ldap.Config) { c.Base, c.Allow = tt.base, []string{"group:" + tt.allow} })
+		granting := s.directory(func(c *ldap.Config) { c.Base, c.Groups = tt.base, slices.Repeat([]string{tt.allow}, 60) })
+
+		if _, err := allowing.SignIn(t.Context(), "eve", "eve"+inEU, anyTry); (err == nil) != tt.isMember {
+			t.Errorf("%s: SignIn gave %v, want success: %t", name, err, tt.isMember)
+		}
+
+		u, err := granting.SignIn(t.Context(), "eve", "eve"+inEU, anyTry)
+		testkit.OK(t, err)
+		isNamed := slices.ContainsFunc(u.Groups, func(g string) bool { return strings.EqualFold(g, tt.allow) })
+		if isNamed != tt.isMember || !slices.Contains(u.Groups, euSales) {
+			t.Errorf("%s: grants see the groups %q, want the distinguished name, and %s: %t", name, u.Groups, tt.allow, tt.isMember)
+		}
+
+		for _, d := range []*ldap.Directory{allowing, granting} {
+			err := d.Try(t.Context(), "", "", func(string, ...any) {})
+			if (err != nil) != tt.isAmbiguous || err != nil && !strings.Contains(err.Error(), euSales) {
+				t.Errorf("%s: the test gave %v, want a failure that names the groups: %t", name, err, tt.isAmbiguous)
+			}
+		}
+	}
+}
+
+func TestTicketAndDomainPrefixSelectTheAccountOfTheirDomain(t *testing.T) {
+	s := activeDirectory(t)
+	s.addUser("ada", inEU)
+	s.addUser("eve", inEU)
+	d := s.directory(func(c *ldap.Config) { c.NameClaim = "userPrincipalName" })
+
+	if u, err := d.Known(t.Context(), "ada", "CORP.EXAMPLE"); err != nil || u.Name != "ada@corp.example" {
+		t.Errorf("the ticket of ada@CORP.EXAMPLE gave %+v, %v, want her own account", u, err)
+	}
+	if u, err := d.Known(t.Context(), "eve", "CORP.EXAMPLE"); err == nil {
+		t.Errorf("the ticket of eve@CORP.EXAMPLE gave %+v, want a refusal instead of her namesake", u)
+	}
+
+	for typed, password := range map[string]string{`CORP\ada`: "ada pass", `eu\ada`: "ada" + inEU} {
+		if _, err := d.SignIn(t.Context(), typed, password, anyTry); err != nil {
+			t.Errorf("SignIn(%s): %v", typed, err)
+		}
+	}
+	if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); kindOf(t, err) != account.NotAllowed {
+		t.Errorf("SignIn without a domain gave %v, want NotAllowed", err)
 	}
 }

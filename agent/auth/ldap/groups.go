@@ -44,7 +44,11 @@ func describe(groups []group) string {
 // groupsOf returns the groups of a user, including those that they are in through other groups.
 func (s *session) groupsOf(e *wire.Entry) ([]group, error) {
 	if s.active {
-		return s.securityGroups(e)
+		groups, err := s.securityGroups(e)
+		if err != nil {
+			return nil, err
+		}
+		return s.qualify(groups)
 	}
 	var direct []group
 	for _, dn := range e.GetEqualFoldAttributeValues("memberOf") {

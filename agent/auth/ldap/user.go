@@ -86,7 +86,8 @@ func (d *Directory) SignIn(ctx context.Context, name, password string, try func(
 	})
 }
 
-// Again looks up a signed-in user without a password, because the groups may have changed or the account may have been disabled.
+// Again looks up a signed-in user without a password, because the groups may have changed or the account may have been disabled. It
+// returns account.ErrWithheld if only a password can show the latter.
 func (d *Directory) Again(ctx context.Context, subject string) (*account.User, error) {
 	return d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		e, err := s.bySubject(subject)
@@ -96,7 +97,7 @@ func (d *Directory) Again(ctx context.Context, subject string) (*account.User, e
 		if e == nil {
 			return nil, account.Fail(account.NotAllowed, "the user %.256q is no longer in the directory", subject)
 		}
-		return s.admit(e)
+		return s.admitWithoutPassword(e)
 	})
 }
 
@@ -111,8 +112,15 @@ func (d *Directory) Known(ctx context.Context, name, realm string) (*account.Use
 		if s.active {
 			attribute = "sAMAccountName"
 		}
-		e, err := s.one(s.base, wire.ScopeWholeSubtree, "(&("+attribute+"="+escape(name)+")"+strings.ReplaceAll(s.filter(), namePlaceholder,
-			"*")+")")
+
+		filter := "(&(" + attribute + "=" + escape(name) + ")" + strings.ReplaceAll(s.filter(), namePlaceholder, "*") + ")"
+		found, err := s.candidates(s.base, wire.ScopeWholeSubtree, filter)
+		if err != nil {
+			return nil, err
+		}
+
+		// A global catalog also holds the user's namesakes in other domains.
+		e, err := only(slices.DeleteFunc(found, func(e *wire.Entry) bool { return s.active && !strings.EqualFold(realmOf(e.DN), realm) }))
 		switch {
 		case err != nil:
 			return nil, err
@@ -121,7 +129,7 @@ func (d *Directory) Known(ctx context.Context, name, realm string) (*account.Use
 		case locked(e):
 			return nil, account.Fail(account.Locked, "%.256q is locked", e.DN)
 		}
-		return s.admit(e)
+		return s.admitWithoutPassword(e) // A ticket stays valid for hours after its account has been disabled.
 	})
 }
 
@@ -179,10 +187,13 @@ func (d *Directory) Service(ctx context.Context, name string) (a *ServiceAccount
 // set too.
 func (d *Directory) Try(ctx context.Context, name, password string, trace func(format string, args ...any)) error {
 	_, err := d.withSession(ctx, trace, func(s *session) (*account.User, error) {
+		if err := s.checkBase(); err != nil {
+			return nil, err
+		}
+		if err := s.checkGroupNames(); err != nil {
+			return nil, err
+		}
 		if name == "" {
-			if err := s.checkBase(); err != nil {
-				return nil, err
-			}
 			return nil, s.checkSample()
 		}
 		e, err := s.find(name)
@@ -228,17 +239,28 @@ func (s *session) find(name string) (*wire.Entry, error) {
 	if name == "" || len(name) > maxName || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
 		return nil, nil
 	}
-	e, err := s.one(s.base, wire.ScopeWholeSubtree, insert(s.filter(), name))
-	if e == nil || !hasDomain {
-		return e, err
+	if !hasDomain {
+		return s.one(s.base, wire.ScopeWholeSubtree, insert(s.filter(), name))
 	}
-	// OTHER\ada is a different person, so her password must not be tried on the ada of this domain.
-	realm := realmOf(e.DN)
-	short, err := s.netBIOSName(realm)
-	if err != nil || !strings.EqualFold(domain, short) && !strings.EqualFold(domain, realm) {
+
+	found, err := s.candidates(s.base, wire.ScopeWholeSubtree, insert(s.filter(), name))
+	if err != nil {
 		return nil, err
 	}
-	return e, nil
+
+	// OTHER\ada is a different person, so her password must not be tried on the ada of this domain.
+	var inDomain []*wire.Entry
+	for _, e := range found {
+		realm := realmOf(e.DN)
+		short, err := s.netBIOSName(realm)
+		if err != nil {
+			return nil, err
+		}
+		if strings.EqualFold(domain, short) || strings.EqualFold(domain, realm) {
+			inDomain = append(inDomain, e)
+		}
+	}
+	return only(inDomain)
 }
 
 // netBIOSName returns the short name of a domain. If the service account may not read it, it returns the first label of the DNS
@@ -303,19 +325,41 @@ func (s *session) userAttributes() []string {
 	}
 }
 
+// one returns the account that matches a filter, or nil if there is none.
 func (s *session) one(base string, scope int, filter string) (*wire.Entry, error) {
-	found, err := s.search(base, scope, 2, filter, s.userAttributes())
+	found, err := s.candidates(base, scope, filter)
+	if err != nil {
+		return nil, err
+	}
+	return only(found)
+}
+
+// candidates returns all accounts that match a filter for one user. In a forest, each domain can have one.
+func (s *session) candidates(base string, scope int, filter string) ([]*wire.Entry, error) {
+	found, err := s.search(base, scope, maxAccounts, filter, s.userAttributes())
 	switch {
 	case wire.IsErrorWithCode(err, wire.LDAPResultNoSuchObject) && scope == wire.ScopeBaseObject:
 		return nil, nil
-	case wire.IsErrorWithCode(err, wire.LDAPResultSizeLimitExceeded), err == nil && len(found) > 1:
-		return nil, account.Fail(account.NotAllowed, "more than one account matches the name: use a filter on an attribute that is unique")
+	case wire.IsErrorWithCode(err, wire.LDAPResultSizeLimitExceeded):
+		return nil, errSeveralAccounts
 	case err != nil:
 		return nil, account.Fail(account.Unreachable, "cannot search the directory below %.256q: %s", base, explain(err))
-	case len(found) == 0:
-		return nil, nil
 	}
-	return found[0], nil
+	return found, nil
+}
+
+var errSeveralAccounts = account.Fail(account.NotAllowed,
+	"more than one account matches the name: use a filter on an attribute that is unique")
+
+// only returns the single account in found, or nil if there is none.
+func only(found []*wire.Entry) (*wire.Entry, error) {
+	switch len(found) {
+	case 0:
+		return nil, nil
+	case 1:
+		return found[0], nil
+	}
+	return nil, errSeveralAccounts
 }
 
 func (s *session) search(base string, scope, limit int, filter string, attributes []string) ([]*wire.Entry, error) {
@@ -337,9 +381,17 @@ func (s *session) admit(e *wire.Entry) (*account.User, error) {
 	if err := s.checkNamesakes(e, u.Name); err != nil {
 		return nil, err
 	}
-
-	s.noteControl(e)
 	return u, nil
+}
+
+// admitWithoutPassword is admit for a user whose password the directory has not just accepted, and who may therefore be disabled.
+// With account.ErrWithheld it also returns the user, so that the caller can still refuse the name.
+func (s *session) admitWithoutPassword(e *wire.Entry) (*account.User, error) {
+	u, err := s.admit(e)
+	if err != nil {
+		return nil, err
+	}
+	return u, s.checkControl(e)
 }
 
 // identify is admit for an account by itself.
@@ -362,6 +414,7 @@ func (s *session) identify(e *wire.Entry) (*account.User, error) {
 	for _, g := range groups {
 		u.Groups = append(u.Groups, g.name, g.dn)
 	}
+	u.Groups = slices.Compact(u.Groups) // A group without a short name has its distinguished name twice.
 	for name, attributes := range map[string][]string{
 		"email": {"mail"}, "name": {"displayName", "cn"}, "preferred_username": {"userPrincipalName", s.nameClaim()},
 	} {

@@ -103,7 +103,7 @@ func (p *Provider) explain(err error, redirect string) error {
 	}
 	var status wire.ErrBadStatus
 	if errors.As(err, &status) {
-		return account.Fail(account.Refused, "the provider did not sign the user in: %.256s", status.Status)
+		return account.Fail(account.Refused, "the provider did not sign the user in: %.256q", status.Error())
 	}
 	for _, is := range []struct {
 		error

@@ -180,6 +180,11 @@ func TestInvalidResponsesAreRejectedWithAReason(t *testing.T) {
 			account.Unreachable, "not signed correctly",
 		},
 		{"the provider signs nobody in", func(a *samltest.Answer) { a.Status = "urn:oasis:names:tc:SAML:2.0:status:Responder" }, account.Refused, "Responder"},
+		{
+			"the provider says why it signs nobody in",
+			change(`status:Success"/>`, `status:Responder"/><samlp:StatusMessage>not assigned</samlp:StatusMessage>`),
+			account.Refused, "Responder: not assigned",
+		},
 		{"encrypted for somebody else", func(a *samltest.Answer) { a.EncryptFor = other.Certificate }, account.Unreachable, "for another key"},
 		{"a DTD", change("<samlp:Response", `<!DOCTYPE a [<!ENTITY b "eve">]><samlp:Response`), account.Unreachable, "DTD"},
 		{"an entity", change(">ada<", ">&b;<"), account.Unreachable, "entity"},

@@ -37,7 +37,11 @@ func (x *flow) redirectToSignInHost(host, path string, tries byte, known bool) *
 	}
 	// With password sign-in, this door can recheck the account itself, so no redirect to the sign-in host is needed.
 	if known && s.Accounts != nil {
-		return x.recheckAccount(func() { x.redirect(s.address(host) + path) })
+		pr := x.recheckAccount(func() { x.redirect(s.address(host) + path) })
+		if !x.goesToForm(pr) {
+			return pr
+		}
+		known = false
 	}
 	l := x.loginIn(cookie.Asked)
 	// If a browser keeps coming back to sign in, it is not storing the sign-in cookie. Stop the redirect loop.

@@ -63,9 +63,12 @@ func (x *flow) challenge() bool {
 	case ForFrame:
 		if known && !x.Frame.SignedIn { // a frame within the same domain has the ordinary sign-in cookie
 			if x.Settings.Accounts != nil { // the door asks the directory itself, which needs no window
-				return x.signInAt(x.Return, 1, true) == nil
-			}
-			if x.reachProvider() != nil {
+				pr := x.signInAt(x.Return, 1, true)
+				waitsForPage := x.Frame.FromOwnPage && !x.Frame.Allowed // It cannot sign in, so its page asks at its next load.
+				if pr != problemNeedsPassword || waitsForPage {
+					return pr == nil
+				}
+			} else if x.reachProvider() != nil {
 				return false
 			}
 		}
@@ -90,6 +93,11 @@ func (x *flow) needsRenewal(k *Current) bool {
 	return !x.Began.Before(k.Renew)
 }
 
+// goesToForm reports whether the result of recheckAccount leads to the password form, which a frame cannot show.
+func (x *flow) goesToForm(pr *page.Problem) bool {
+	return pr == problemNeedsPassword && x.Dest != ForFrame
+}
+
 // reachProvider returns a problem if the provider cannot recheck a signed-in user now.
 func (x *flow) reachProvider() *page.Problem {
 	if x.Settings.Provider == nil {
@@ -106,7 +114,10 @@ func (x *flow) reachProvider() *page.Problem {
 // beginLogin redirects the browser to the provider. back is where it goes afterward; see loginState.
 func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
 	if known && x.Settings.Accounts != nil {
-		return x.recheckAccount(func() { x.redirectBack(back) })
+		pr := x.recheckAccount(func() { x.redirectBack(back) })
+		if !x.goesToForm(pr) {
+			return pr
+		}
 	}
 	slot, spent := 0, 0
 	logins := x.logins()

@@ -257,8 +257,12 @@ func passwordProblems(t locale.Locale) map[account.Kind]string {
 	}
 }
 
+// problemNeedsPassword means that a user cannot be rechecked, and must sign in again.
+var problemNeedsPassword = page.SignInRequired
+
 // recheckAccount rechecks a signed-in user's account and groups without a password. It then calls next, or refuses a user who is no
-// longer allowed. If it returns a problem, it has sent nothing, and the user can continue with the existing sign-in.
+// longer allowed. If it returns a problem, it has sent nothing, and the user can continue with the existing sign-in,
+// unless the problem is problemNeedsPassword.
 func (x *flow) recheckAccount(next func()) *page.Problem {
 	s, svc := x.Settings, x.svc
 	k, err := x.Current()
@@ -272,6 +276,10 @@ func (x *flow) recheckAccount(next func()) *page.Problem {
 	ctx, cancel := context.WithTimeout(x.HTTP.Context(), recheckTimeout)
 	defer cancel()
 	u, err := s.Accounts.Again(ctx, k.Pass.Subject)
+	if errors.Is(err, account.ErrWithheld) { // The sign-in is not revoked, because that would end the sessions of every user each hour.
+		svc.log.Info().Err(err).Str(logUser, k.Pass.Name).Str("provider", s.Name).Msg("the recheck needs the user's password")
+		return problemNeedsPassword
+	}
 	var e *account.Error
 	if errors.As(err, &e) && e.Kind != account.Unreachable { // the directory has responded, and rejects the user
 		svc.log.Info().Err(err).Str(logUser, k.Pass.Name).Str("provider", s.Name).Msg("user is no longer allowed to sign in")

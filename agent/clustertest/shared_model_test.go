@@ -55,7 +55,9 @@ type sharedModel struct {
 
 func (m *sharedModel) run() {
 	set(m.T, m.Node(1), "door.trusted_networks", "10.9.9.9/32")
-	m.spec.Settings = map[string]string{"user.source": "header", "door.client_key_query": "key", "session.idle_timeout": "30s"}
+	m.spec.Settings = map[string]string{
+		"user.source": "header", "sign_in.access": "open", "door.client_key_query": "key", "session.idle_timeout": "30s",
+	}
 	if m.rng.IntN(4) > 0 { // Without this header, requests take the fast path.
 		m.spec.Settings["door.client_key_header"] = issuedKeyHeader
 	}

@@ -65,6 +65,7 @@ func TestFailingEngineGetsNoExtraUsersAndIsReported(t *testing.T) {
 				const users = 240 // The failing engine gets about 43 ± 6 of these users, so it does not reach a third by chance.
 				c := newClusterWithEngines(t, 3)
 				c.set("door.trusted_networks", "10.9.9.0/24")
+				c.set("sign_in.access", "open")
 				c.set("user.source", "header")
 				for _, n := range c.nodes[1:] {
 					n.Machine.Store(&agent.Machine{Cores: 6, CPUPermille: 1000})

@@ -25,9 +25,10 @@ func (c *Cluster) license(text string) {
 	c.WaitSame()
 }
 
-// newClusterWithNamedUsers returns a cluster of three that trusts the names of namedUser.
+// newClusterWithNamedUsers returns a cluster of three that trusts the names of namedUser, and also admits anonymous users.
 func newClusterWithNamedUsers(t *testing.T) *Cluster {
 	c := New(t, 3)
+	set(t, c.Node(1), "sign_in.access", "open")
 	set(t, c.Node(1), "user.source", "header")
 	set(t, c.Node(1), "door.trusted_networks", "10.9.9.9/32")
 	set(t, c.Node(1), "door.show_node", "true")

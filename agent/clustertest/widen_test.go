@@ -37,7 +37,7 @@ func newAccessCluster(t *testing.T) *accessCluster {
 	return s
 }
 
-// reset makes the engine bi open to all, and protects the engine hr with grants.
+// reset makes the engine bi open to all users, and protects the engine hr with grants.
 func (s *accessCluster) reset() {
 	s.T.Helper()
 	ctx, allow, v := s.T.Context(), api.Widen(api.WidenAllow), s.Node(1).Agent.View()
@@ -256,7 +256,7 @@ func accessCases() []accessCase {
 			[]edit{removeHR, rule, editUnset("user.source")}, editSetting("user.source", "header"), onPurpose},
 		{"take an engine whose documents a rule guards", []edit{rule}, editApplication("wiki", "wiki.example", "bi*"), onPurpose},
 		{"unset sign_in.access", []edit{firstGrant}, editUnset("sign_in.access"), onPurpose},
-		{"open closed engines", []edit{removeHR}, editUnset("engine.closed"), onPurpose},
+		{"open closed engines", []edit{editSetting("sign_in.access", "open"), removeHR}, editUnset("engine.closed"), onPurpose},
 		{"claim closed engines", []edit{removeHR}, editApplication("staff", "staff.example", "hr*"), onPurpose},
 		{"reset after the first grant", []edit{firstGrant}, editReset(accessSettings()), staysClosed},
 		{"reset with closed engines", []edit{removeHR}, editReset(accessSettings("engine.closed", "")), staysClosed},

@@ -2,6 +2,7 @@ package ldap_test
 
 import (
 	"encoding/base64"
+	"errors"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -58,6 +59,8 @@ func TestSambaDomainControllerSignsUsersIn(t *testing.T) {
 		t.Error(err)
 	}
 	knowsTickets(t, d)
+	rechecksByPassword(t, d, password)
+	servesGlobalCatalog(t, cfg, password)
 	type try struct {
 		name, pass string
 		want       account.Kind
@@ -82,6 +85,34 @@ func TestSambaDomainControllerSignsUsersIn(t *testing.T) {
 		}
 	}
 	survivesAnOldPassword(t, cfg)
+}
+
+// rechecksByPassword checks that only a password admits an account whose userAccountControl is withheld.
+func rechecksByPassword(t *testing.T, d *ldap.Directory, password string) {
+	t.Helper()
+	u, err := d.SignIn(t.Context(), "hidden", password, anyTry)
+	testkit.OK(t, err)
+
+	_, again := d.Again(t.Context(), u.Subject)
+	_, known := d.Known(t.Context(), "hidden", "CORP.EXAMPLE")
+	if !errors.Is(again, account.ErrWithheld) || !errors.Is(known, account.ErrWithheld) {
+		t.Errorf("the recheck gave %v and the ticket %v, want ErrWithheld", again, known)
+	}
+}
+
+// servesGlobalCatalog checks that short group names and rechecks work in the global catalog of a single domain.
+func servesGlobalCatalog(t *testing.T, cfg ldap.Config, password string) {
+	t.Helper()
+	cfg.URLs, cfg.Base, cfg.Groups = []string{"ldaps://127.0.0.1:3269"}, "CN=Users,DC=corp,DC=example", []string{"domain users"}
+	d, err := ldap.New(cfg)
+	testkit.OK(t, err)
+	testkit.OK(t, d.Try(t.Context(), "ada", "", t.Logf))
+
+	u, err := d.SignIn(t.Context(), `ACME\ada`, password, anyTry)
+	testkit.OK(t, err)
+	if again, err := d.Again(t.Context(), u.Subject); err != nil || !slices.Contains(again.Groups, "Domain Users") {
+		t.Errorf("Again in the global catalog = %+v, %v, want a member of Domain Users", again, err)
+	}
 }
 
 // survivesAnOldPassword checks that a rush of sign-ins at three nodes with a wrong password does not lock the service account.

@@ -70,17 +70,20 @@ controller() {
 
   samba-tool domain passwordsettings set --account-lockout-threshold=10 --account-lockout-duration=30 --reset-account-lockout-after=30 >/dev/null
   local name
-  for name in usher ada ben off gone 'eve (x)'; do
+  for name in usher ada ben hidden off gone 'eve (x)'; do
     samba-tool user create "$name" 'Passw0rd!y' >/dev/null
   done
   samba-tool user create new 'Passw0rd!y' --must-change-at-next-login >/dev/null
   samba-tool user disable off
   samba-tool user setexpiry gone --days=-1 >/dev/null
   for name in finance analysts; do samba-tool group add "$name" >/dev/null; done
-  samba-tool group addmembers finance ada >/dev/null
+  samba-tool group addmembers finance ada,hidden >/dev/null
   samba-tool group addmembers analysts finance >/dev/null
   samba-tool group add news --group-type=Distribution >/dev/null
   samba-tool group addmembers news ada >/dev/null
+
+  # Withhold userAccountControl of one account, as a hardened domain does for all.
+  samba-tool dsacl set --objectdn=CN=hidden,CN=Users,DC=corp,DC=example --sddl='(OD;;RP;bf967a68-0de6-11d0-a285-00aa003049e2;;AU)' >/dev/null
 
   # Create a service account whose Kerberos tickets are encrypted with AES.
   samba-tool user create web 'Passw0rd!y' >/dev/null

@@ -89,6 +89,10 @@ func (t *trial) run(ctx context.Context, binary string) (err error) {
 	if _, err := t.cluster.Agents[0].Client.SetSetting(ctx, "door.trusted_networks", "127.0.0.1/32"); err != nil {
 		return fmt.Errorf("trust the proxies: %w", err)
 	}
+	internal := api.ApplicationSpec{Hosts: []string{internalHost}, Engines: []string{"hr"}}
+	if _, err := t.cluster.Agents[0].Client.PutApplication(ctx, "hr", internal); err != nil {
+		return fmt.Errorf("add an internal application: %w", err)
+	}
 	if err := t.cluster.Whole(ctx, stepWithin); err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ Usage:
 Each proxy terminates TLS in front of three doors, configured first as in its own manual (scripts/e2e/proxies/manual) and
 then as in docs/examples. One user loads pages, opens a WebSocket, uploads and downloads 20 MB, and reads an event
 stream. With the second configuration, the user also signs in by a POST from another site. All requests must belong to
-one session on one engine. Finally a door is killed, which must cause no error with the second configuration.
+one session on one engine, despite a forged X-Forwarded-Host. Finally a door is killed, which must cause no error with the second configuration.
 Traefik may lose one request, because it does not repeat what it has written to an idle connection.
 
   --pause DURATION  pause between two events of the stream, such as 40s; applies twice per proxy. At 50s or more,

@@ -23,6 +23,9 @@ import (
 // userAddress differs from the proxies' address, so the test can tell which of the two the door recorded.
 const userAddress = "127.0.0.9"
 
+// internalHost belongs to an application without engines, so a request fails if its forged X-Forwarded-Host reaches a door that trusts it.
+const internalHost = "hr.internal"
+
 const stepWithin = 20 * time.Second
 
 // user is a client of one proxy that handles cookies like a browser.
@@ -92,6 +95,7 @@ func (u *user) ask(ctx context.Context, method, path string, body []byte, crossS
 	}
 	r.Header.Set("Cookie", u.cookie(crossSite))
 	r.Header.Set("X-Forwarded-For", "192.0.2.1") // a forged address, which must be ignored
+	r.Header.Set("X-Forwarded-Host", internalHost)
 	if crossSite {
 		r.Header.Set("Origin", "https://sign-in.example")
 		r.Header.Set("Sec-Fetch-Site", "cross-site")

@@ -44,6 +44,7 @@ var plainPhrases = []string{
 	// Nodes and tokens
 	"nobody asked for a new CA", "no CA replacement is in progress",
 	"it is that time already", "the cluster's clock is already at that time",
+	", or make a join token with --replace ", "; only if that node is lost permanently, create a join token with --replace ",
 	" and join anew", " and join again",
 	" is no member", " is not a member of the cluster",
 	" is for the cluster itself, which goes by it: use other words", " is reserved for automatic state changes; use a different text",

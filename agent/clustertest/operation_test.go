@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -37,6 +38,44 @@ func (c *Cluster) expectHealthy(names string) {
 				n.Name, got, s.Counts.NodesAlive, s.Warnings, names)
 		}
 		set(c.T, n, "session.scope", "browser")
+	}
+}
+
+func TestRunningNodeIsNotReplacedAndTheTokenStaysUsable(t *testing.T) {
+	t.Parallel()
+	for _, isVoter := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(t, 4)
+			c.WaitVoters(3)
+			central := c.WaitCentral()
+			old := c.Up()[slices.IndexFunc(c.Up(), func(n *Node) bool {
+				row, err := central.API().Node(t.Context(), n.Name)
+				return err == nil && n != central && row.Voter == isVoter
+			})]
+			oldID, clone := old.ID(), c.Add()
+			clone.Config.Node.Name, clone.Config.Cluster.Join = old.Name, []string{central.Config.Cluster.Bind}
+			join := func(token api.NewJoinToken) error {
+				_, err := setup.Join(t.Context(), clone.Config, setup.JoinOptions{Token: token.Token, Network: clone.Host})
+				return err
+			}
+
+			plain, err := central.API().CreateJoinToken(t.Context(), api.JoinTokenSpec{})
+			testkit.OK(t, err)
+			if err := join(plain); err == nil || !strings.Contains(err.Error(), "only if that node is lost") {
+				t.Errorf("joining under a taken name: %v, want advice to replace only a lost node", err)
+			}
+
+			replacing, err := central.API().CreateJoinToken(t.Context(), api.JoinTokenSpec{Replace: old.Name})
+			testkit.OK(t, err)
+			if err := join(replacing); err == nil || !strings.Contains(err.Error(), "is running") || central.Agent.View().Removed(oldID) {
+				t.Fatalf("replacing a running node (voter: %t): %v, want a refusal", isVoter, err)
+			}
+
+			old.Stop()
+			if err := join(replacing); err != nil || !central.Agent.View().Removed(oldID) {
+				t.Errorf("replacing it with the same token just after it has stopped (voter: %t): %v, want success", isVoter, err)
+			}
+		})
 	}
 }
 

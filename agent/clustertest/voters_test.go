@@ -115,7 +115,7 @@ func TestQuorumDoesNotWaitForRemovedVoter(t *testing.T) {
 	}
 }
 
-// TestClusterKeepsQuorumWhenVoterIsReplaced lets a machine join as the replacement of a voter that is still running.
+// TestClusterKeepsQuorumWhenVoterIsReplaced lets a machine join as the replacement of a voter that has just been stopped.
 func TestClusterKeepsQuorumWhenVoterIsReplaced(t *testing.T) {
 	testtier.Slow(t, "it starts and restarts several clusters")
 	t.Parallel()
@@ -135,20 +135,21 @@ func TestClusterKeepsQuorumWhenVoterIsReplaced(t *testing.T) {
 					for _, m := range c.Up() {
 						next.Config.Cluster.Join = append(next.Config.Cluster.Join, m.Config.Cluster.Bind)
 					}
-					_, err = setup.Join(t.Context(), next.Config, setup.JoinOptions{Token: tok.Token, Network: next.Host})
-					if n == 1 {
-						if err == nil {
-							t.Error("replacing the only voter succeeded, want an error")
-						}
-						checkQuorum(c, 1)
+					options := setup.JoinOptions{Token: tok.Token, Network: next.Host}
+					if _, err = setup.Join(t.Context(), next.Config, options); err == nil {
+						t.Fatal("replacing a running voter succeeded, want an error")
+					}
+					checkQuorum(c, n)
+					if n < 3 { // Without the voter, there is no quorum to admit its replacement.
 						return
 					}
+
+					old.Stop()
+					c.WaitCentral()
+					_, err = setup.Join(t.Context(), next.Config, options)
 					testkit.OK(t, err)
 					next.Start()
 					next.WaitReady()
-					if err := old.Ended(); !errors.Is(err, agent.ErrRemoved) {
-						t.Errorf("the replaced node exited with %v, want ErrRemoved", err)
-					}
 					c.WaitVoters(n)
 					checkQuorum(c, n)
 				})

@@ -182,10 +182,8 @@ func (j *JoinHandler) commitNode(ctx context.Context, view fsm.View, r pki.JoinR
 			SealKey: r.SealKey, KeyHash: hash[:], FeatureLevel: r.FeatureLevel, Version: r.UsherVersion,
 		},
 	}
-	if why := j.Central.WhyNeeded(ctx, consensus.RemovedBy(view, cmd)); why != "" {
-		return pki.JoinAnswer{}, &pki.JoinError{Code: pki.JoinNameTaken,
-			Message: fmt.Sprintf("%s cannot be replaced now: %s", r.Name, why),
-			Next:    "join under another name, using a token created without --replace, and then remove the old node"}
+	if refused := j.checkReplacement(ctx, consensus.RemovedBy(view, cmd), r.Name); refused != nil {
+		return pki.JoinAnswer{}, refused
 	}
 	if _, err = j.Propose(ctx, cmd); err != nil {
 		return pki.JoinAnswer{}, err
@@ -202,6 +200,27 @@ func (j *JoinHandler) commitNode(ctx context.Context, view fsm.View, r pki.JoinR
 		return pki.JoinAnswer{}, err
 	}
 	return j.joinAnswer(r, leaf, ca.CertDER()), nil
+}
+
+// checkReplacement refuses a join that would expel the node old while it runs, or while the quorum needs it. old is "" if the join
+// replaces no node.
+func (j *JoinHandler) checkReplacement(ctx context.Context, old peer.ID, name string) *pki.JoinError {
+	const otherName = "join under another name, using a token created without --replace"
+	if old == "" {
+		return nil
+	}
+
+	if why := j.Central.WhyNeeded(ctx, old); why != "" {
+		return &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("%s cannot be replaced now: %s", name, why),
+			Next: otherName + ", and then remove the old node"}
+	}
+
+	// Ask the node itself, because gossip would still report one that was stopped a moment ago.
+	if j.Store.Answering(ctx, []peer.ID{old}) > 0 {
+		return &pki.JoinError{Code: pki.JoinNameTaken, Message: name + " is running, and replacing it would expel it permanently",
+			Next: otherName + "; or, to replace " + name + ", drain and stop it, and join again with the same token"}
+	}
+	return nil
 }
 
 func (j *JoinHandler) joinAnswer(r pki.JoinRequest, leaf, ca []byte) pki.JoinAnswer {

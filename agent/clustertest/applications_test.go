@@ -2,7 +2,9 @@ package clustertest
 
 import (
 	"net/http"
+	"net/url"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -111,5 +113,46 @@ func TestApplicationIsServedBelowItsPathPrefix(t *testing.T) {
 			t.Fatal(err)
 		}
 		check("")
+	})
+}
+
+func TestAccessIsExplainedAsTheDoorDecidesItOrNotAtAll(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTeamCluster(t, "ada")
+		ctx, client := t.Context(), c.Node(1).API()
+		for name, host := range map[string]string{"wiki": "p.example/wiki/", "admin": "p.example/wiki/admin/", "hr": "hr.example"} {
+			c.putSite(name, host, "door.https", "true")
+			c.succeeds(client.PutGrant(ctx, name, api.GrantSpec{Application: name, Document: "*", To: []string{"user:ada"}}))
+		}
+		c.succeeds(client.PutGrant(ctx, "pub", api.GrantSpec{Application: "wiki", Path: "/wiki/pub/*", To: []string{"anyone"}}))
+		c.Settle()
+
+		const cannot, may, mayNot = "cannot be checked", " may open ", " may not open "
+		for _, tt := range []struct{ application, host, path, decides, want string }{
+			{"hr", "hr.example", "/reports/q1", "hr", mayNot},
+			{"hr", "hr.example", "reports/q1", "", cannot},
+			{"hr", "hr.example", "https://hr.example/reports/q1", "", cannot},
+			{"", "https://hr.example", "/reports/q1", "", cannot},
+			{"wiki", "p.example/wiki/", "/pub/a", "", cannot},
+			{"wiki", "p.example/wiki/", "/wiki/pub/a", "wiki", may},
+			{"wiki", "p.example/wiki/", "/wiki/pub#a", "wiki", may},
+			{"wiki", "p.example/wiki/", "/wiki/admin/a", "admin", mayNot},
+			{"wiki", "p.example/wiki/", "", "wiki", mayNot},
+			{"wiki", "p.example", "/wiki?page=1", "wiki", mayNot},
+		} {
+			r, err := client.ExplainRoute(ctx, api.RouteQuery{Path: tt.path}, "", api.AtHost(tt.host))
+			if r.Application != tt.decides || (err != nil) != (tt.want == cannot) || (r.Refused != "") != (tt.want == mayNot) {
+				t.Errorf("%+v: the application %q, refused %q, %v", tt, r.Application, r.Refused, err)
+			}
+			if tt.application == "" {
+				continue
+			}
+
+			form := url.Values{"application": {tt.application}, "path": {tt.path}, "user": {""}}
+			if page := c.consolePage("people/may?"+form.Encode(), nil); !strings.Contains(page, tt.want) {
+				t.Errorf("%+v: Check access shows:\n%s", tt, page)
+			}
+		}
 	})
 }

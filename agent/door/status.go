@@ -375,9 +375,10 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 	set := d.settings()
 	if a := set.applications; a != nil {
 		name, _, _ := strings.Cut(r.Document, ":")
+		path, _, _ := strings.Cut(r.Path, "?")
 		address := host
 		if !strings.Contains(host, "/") {
-			address += r.Path
+			address += path
 		}
 		if set = a.find(address); host == "" && a.named[name] != nil {
 			set = a.named[name]
@@ -386,7 +387,7 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 			r.Path = host[at:]
 		}
 		host, _, _ = strings.Cut(host, "/")
-		if p := a.pathAt([]byte(host), []byte(r.Path)); p != nil && p.set == set && set.Application.StripPrefix {
+		if p := a.pathAt([]byte(host), []byte(cmp.Or(path, r.Path))); p != nil && p.set == set && set.Application.StripPrefix {
 			r.Path = r.Path[len(p.path)-1:]
 		}
 		if own := set.Application.ownHostPath([]byte(host)); own != "" {

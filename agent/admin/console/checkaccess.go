@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"errors"
 	"net/url"
 	"strings"
 
@@ -31,12 +32,8 @@ func checkAccess(v *request) (*pageModel, error) {
 	p.Application.Value = application
 
 	// A submitted form without a document or a path asks about the application's start page.
-	if document+path == "" && v.r.URL.Query().Has("user") {
-		path = "/"
-	}
-
 	switch {
-	case document+path == "":
+	case document+path == "" && !v.r.URL.Query().Has("user"):
 		return s, nil
 	case application == "":
 		s.Title = v.T("Choose an application")
@@ -49,10 +46,14 @@ func checkAccess(v *request) (*pageModel, error) {
 	user := strings.TrimSpace(v.Query("user"))
 	r, err := v.api.ExplainRoute(v.ctx(), api.RouteQuery{Document: document, Path: path, User: user}, "", api.AtHost(host),
 		api.InGroups(lines(v.Query("groups"))...))
+	if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeInvalid { // An error page would lose the form.
+		s.Title, s.Lead = v.T("This address cannot be checked"), sentence(p.Detail)+" "+sentence(p.Next)
+		return s, nil
+	}
 	if err != nil {
 		return nil, err
 	}
-	who, what := cmp.Or(user, v.T("An anonymous user")), cmp.Or(document, path)
+	who, what := cmp.Or(user, v.T("An anonymous user")), cmp.Or(document, path, "/")
 	switch {
 	case known.DefaultUnused && r.Application == fsm.DefaultApplication:
 		s.Title, s.Lead = v.T("Choose an application"), sentence(r.Refused)

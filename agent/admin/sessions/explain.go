@@ -157,9 +157,15 @@ func (h *handlers) explainRoute(c *rest.Call) (api.Route, error) {
 		Document: rest.DocumentKey(v, c.Param("document")), User: rest.CanonicalUser(v, c.Param("user")), Client: c.Param("client"),
 		Path: c.Param("path"),
 	}
+	if host, q.Path, err = requestedAddress(host, q.Path); err != nil {
+		return api.Route{}, err
+	}
 	known, ok := c.Backend().Explain(host, q)
 	if !ok {
 		return api.Route{}, fsm.ErrNoState
+	}
+	if err := checkPathReaches(v, v.Application(known.Application), host, q.Path); err != nil {
+		return api.Route{}, err
 	}
 	out := api.Route{
 		Application: cmp.Or(known.Application, fsm.DefaultApplication), Door: rest.RefOf(v, c.Self()), RouteQuery: q,
@@ -174,6 +180,42 @@ func (h *handlers) explainRoute(c *rest.Call) (api.Route, error) {
 	}
 	limitEngines(&out, limit)
 	return out, nil
+}
+
+// requestedAddress returns the host and the path with which a door would choose the application. The host keeps a path of its own, as in
+// bi.example/wiki/, only if the other path is not below that one.
+func requestedAddress(host, path string) (string, string, error) {
+	switch {
+	case strings.Contains(host, "://"):
+		return "", "", rest.Invalid(fmt.Sprintf("%.128q is not a host", host), "omit the scheme, as in bi.example.com")
+	case path != "" && path[0] != '/':
+		return "", "", rest.Invalid(fmt.Sprintf("%.128q is not a path", path), "begin it with a slash, and omit the host, as in /reports/q1")
+	}
+
+	path, _, _ = strings.Cut(path, "#") // Browsers do not send a fragment.
+	if name, prefix, _ := strings.Cut(host, "/"); path != "" && isBelow(path, "/"+prefix) {
+		host = name
+	}
+	return host, path, nil
+}
+
+// checkPathReaches refuses a path that no door would send to an application, which is nil for the default one.
+func checkPathReaches(v fsm.View, a *fsm.Application, host, path string) error {
+	prefixes := v.Prefixes(a)
+	isChosenByPath := host != "" && !strings.Contains(host, "/")
+	isServed := slices.ContainsFunc(prefixes, func(prefix string) bool { return isBelow(path, prefix) })
+	if path == "" || len(prefixes) == 0 || isChosenByPath || isServed {
+		return nil
+	}
+
+	return rest.Invalid(fmt.Sprintf("application %s gets no request for %.128q, because it is served below %s/", a.Name, path, prefixes[0]),
+		fmt.Sprintf("give the whole path, as in %s%.128s", prefixes[0], path))
+}
+
+// isBelow reports whether a path, which may have a query, is a folder or lies in it.
+func isBelow(path, folder string) bool {
+	path, _, _ = strings.Cut(path, "?")
+	return strings.HasPrefix(path+"/", strings.TrimSuffix(folder, "/")+"/")
 }
 
 // explainSites adds the engines' sites to r, and mentions them in the verdict if they affect the choice.

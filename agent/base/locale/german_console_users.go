@@ -3,14 +3,15 @@ package locale
 // germanConsoleUsers returns the translations for the console's pages on sign-in, users, sessions, seats and tokens.
 func germanConsoleUsers() map[string]string {
 	return map[string]string{
-		"no one":                   "niemand",
-		"anyone":                   "alle",
-		"every account":            "jedes Konto",
-		"%s in %s":                 "%s in %s",
-		"%s, if also %s":           "%s, falls auch %s",
-		"Choose an application":    "Anwendung auswählen",
-		"The change has no effect": "Die Änderung hat keine Wirkung",
-		"Users (sum of all nodes)": "Benutzer (Summe aller Knoten)",
+		"no one":                         "niemand",
+		"anyone":                         "alle",
+		"every account":                  "jedes Konto",
+		"%s in %s":                       "%s in %s",
+		"%s, if also %s":                 "%s, falls auch %s",
+		"This address cannot be checked": "Diese Adresse kann nicht geprüft werden",
+		"Choose an application":          "Anwendung auswählen",
+		"The change has no effect":       "Die Änderung hat keine Wirkung",
+		"Users (sum of all nodes)":       "Benutzer (Summe aller Knoten)",
 
 		"%s (varies by document or path)":           "%s (je nach Dokument oder Pfad)",
 		"%s, unless a rule or setting refuses them": "%s, sofern keine Regel oder Einstellung sie abweist",

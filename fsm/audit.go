@@ -173,6 +173,7 @@ func (t *Token) auditFields() []auditField {
 	return []auditField{
 		{"name", t.Name}, {"role", string(t.Role)}, {"documents", strings.Join(t.Documents, ",")}, {"tags", strings.Join(t.Tags, ",")},
 		{"tasks", strings.Join(t.Tasks, ",")}, {"expires", stampText(t.Expires)}, {"revoked", stampText(t.Revoked)}, {"signed_out", stampText(t.SignedOut)},
+		{"suspended", strconv.FormatBool(t.SuspendedWith != 0)},
 	}
 }
 
@@ -335,6 +336,28 @@ func (c *MoveSession) auditSummary() (string, string) {
 		who = "of " + clip(c.User, maxUserBytes) + " "
 	}
 	return clip(c.Session, maxSessionName), who + "from " + clip(c.From, maxEngineName) + " to " + clip(c.To, maxEngineName)
+}
+
+// CloseSession records in the audit log that a caller ended a session. Its fields are those of MoveSession.
+type CloseSession struct {
+	Session string
+	User    string
+}
+
+func (*CloseSession) kind() Kind { return KindCloseSession }
+
+func (c *CloseSession) auditSummary() (string, string) {
+	if c.User == "" {
+		return clip(c.Session, maxSessionName), ""
+	}
+	return clip(c.Session, maxSessionName), "of " + clip(c.User, maxUserBytes)
+}
+
+func (c *CloseSession) apply(*tx) *Error {
+	if c.Session == "" || len(c.Session) > maxSessionName {
+		return refuse(CodeInvalid, "name the session in 1 to %d digits", maxSessionName)
+	}
+	return nil
 }
 
 // Limits on MoveSession.

@@ -39,7 +39,7 @@ func samples() []Command {
 		&InitCluster{
 			UUID: "u", Name: "c", Root: []byte{1}, RecoveryPublic: []byte{2}, Node: n,
 			JoinToken: JoinToken{Meta{1, 2}, "join", []byte{3}, 4, [][]byte{{5}}, 6, "n", 7, "b", 8},
-			Token:     Token{Meta{1, 2}, "tok", "name", []byte{3}, RoleAdmin, 4, 5, "b", 6, []string{"d"}, []string{"t"}, 7, []string{"k"}},
+			Token:     Token{Meta{1, 2}, "tok", "name", []byte{3}, RoleAdmin, 4, 5, "b", 6, []string{"d"}, []string{"t"}, 7, []string{"k"}, 0},
 			DataKey:   DataKey{Meta{1, 2}, 3, []Wrap{{"n", []byte{4}}}},
 			Secrets:   []Secret{{Meta{1, 2}, "s", 3, []byte{4}, 5}},
 		},
@@ -155,9 +155,14 @@ func samples() []Command {
 		&SignOutUser{User: "u"},
 		&ChangePassword{Node: "n", User: "u", Hash: "h", If: 1},
 		&EndPass{Node: "n", User: "u", Pass: 1},
-		&PutUser{User{Name: "n", Groups: []string{"g"}, Hash: "h", By: "b", At: 1}, 2, ""},
+		&PutUser{User{Name: "n", Groups: []string{"g"}, Hash: "h", By: "b", At: 1}, 2, "", nil, nil},
 		&PutUser{User: User{Name: "n"}, Role: RoleAuthor},
+		&PutUser{User: User{Name: "n", Disabled: true}, Disabled: new(true), Suspend: []string{"t"}},
 		&RemoveUser{Name: "n", If: 1},
+		&RemoveUser{Name: "n", Grantees: []Pair{{"a", "user:n"}}, Roles: []string{"r"}, KeepRole: true, Tokens: []string{"t"}},
+		&RemoveAppGrants{App: "a", Grants: []string{"g"}},
+		&EndConsoleSignIn{Node: "n", Actor: "a", Began: 1},
+		&CloseSession{Session: "s", User: "u"},
 		&CreateUserToken{
 			UserToken{
 				ID: "i", Hash: []byte{1}, User: "u", Groups: []string{"g"}, Application: "a",

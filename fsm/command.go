@@ -158,6 +158,10 @@ const (
 	KindReplaceRecoveryKey Kind = 160
 
 	KindSetAppSecret Kind = 182
+
+	KindRemoveAppGrants  Kind = 190
+	KindEndConsoleSignIn Kind = 191
+	KindCloseSession     Kind = 192
 )
 
 // Proposer specifies who may propose a kind of command.
@@ -312,6 +316,10 @@ func kinds() map[Kind]info {
 		KindDrainForRestart: {"node.restart", levelRestarts, ByOperator, RoleOperator, func() Command { return new(DrainForRestart) }},
 		KindEndRestart:      {"node.restarted", levelRestarts, ByAgent, "", func() Command { return new(EndRestart) }},
 		KindRestartAgent:    {"node.restart-agent", levelKeepApps, ByOperator, RoleOperator, func() Command { return new(RestartAgent) }},
+
+		KindRemoveAppGrants:  {"app.remove-grants", LevelLeavers, ByOperator, RoleAuthor, func() Command { return new(RemoveAppGrants) }},
+		KindEndConsoleSignIn: {"console.signed-out", LevelLeavers, ByAgent, "", func() Command { return new(EndConsoleSignIn) }},
+		KindCloseSession:     {"session.close", LevelLeavers, ByOperator, RoleOperator, func() Command { return new(CloseSession) }},
 
 		KindReplaceRecoveryKey: {"recovery-key.replace", levelRecoveryKey, ByOperator, RoleAdmin,
 			func() Command { return new(ReplaceRecoveryKey) }},

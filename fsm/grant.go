@@ -48,7 +48,7 @@ type Grant struct {
 	Application string   // DefaultApplication, or the name of another one
 	Document    string   // document name pattern, without the application prefix
 	Path        string   // path pattern; either Document or Path is set
-	To          []string // who gets access, sorted
+	To          []string // who gets access, sorted; from feature level 16 it may be empty
 	By          string   // the actor that wrote the row
 	At          Stamp
 
@@ -119,7 +119,7 @@ func (c *PutGrant) apply(t *tx) *Error {
 	if levelIn(t.txn) < LevelReach { // Older nodes would not decode the field.
 		row.Reach = ""
 	}
-	if err := row.check(); err != nil {
+	if err := row.check(levelIn(t.txn)); err != nil {
 		return err
 	}
 	if row.Application != DefaultApplication && get[*Application](t.txn, tableApplications, row.Application) == nil {
@@ -147,7 +147,7 @@ func (c *PutGrant) apply(t *tx) *Error {
 // encodedCharacter matches a percent-encoded character.
 var encodedCharacter = regexp.MustCompile(`%(u[0-9A-Fa-f]{2})?[0-9A-Fa-f]{2}`)
 
-func (g *Grant) check() *Error {
+func (g *Grant) check(level uint32) *Error {
 	if err := checkName("name of a grant", g.Name); err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (g *Grant) check() *Error {
 		return refuse(CodeInvalid, "grant %s: %q is not a reach: use %s or %s", g.Name, clip(g.Reach, 64), ReachPath, ReachApplication)
 	case g.Reach != "" && g.Path == "":
 		return refuse(CodeInvalid, "grant %s: only a grant for paths has a reach: leave it out", g.Name)
-	case len(g.To) == 0 || len(g.To) > maxGranted:
+	case len(g.To) == 0 && level < LevelLeavers || len(g.To) > maxGranted:
 		return refuse(CodeInvalid, "grant %s: say to whom, by 1 to %d entries", g.Name, maxGranted)
 	}
 	for _, to := range g.To {
@@ -245,5 +245,42 @@ func (c *RemoveGrant) apply(t *tx) *Error {
 		return err
 	}
 	t.del(tableGrants, old)
+	return nil
+}
+
+// dropGrantees removes entries from the grants of applications. An emptied grant stays, because it still reserves its path.
+func (t *tx) dropGrantees(entries []Pair) {
+	for _, old := range grantsIn(t.txn) {
+		row := *old
+		row.To = slices.DeleteFunc(slices.Clone(old.To), func(to string) bool { return slices.Contains(entries, Pair{old.Application, to}) })
+		if len(row.To) < len(old.To) {
+			row.Meta, row.By, row.At = t.changed(old.Meta), t.actor.String(), t.now
+			t.put(tableGrants, &row)
+		}
+	}
+}
+
+// RemoveAppGrants deletes the grants for an app that was removed. Unlike RemoveGrant, authors may propose it, so it deletes only grants
+// for documents, without which no user gains access.
+type RemoveAppGrants struct {
+	App    string
+	Grants []string // their names; any that are gone are skipped
+}
+
+func (*RemoveAppGrants) kind() Kind { return KindRemoveAppGrants }
+func (c *RemoveAppGrants) auditSummary() (string, string) {
+	return c.App, clip("grants "+strings.Join(c.Grants, ","), 256)
+}
+
+func (c *RemoveAppGrants) apply(t *tx) *Error {
+	if c.App == "" {
+		return refuse(CodeInvalid, "name the app whose grants end")
+	}
+
+	for _, g := range grantsIn(t.txn) {
+		if g.Document != "" && slices.Contains(c.Grants, g.Name) {
+			t.del(tableGrants, g)
+		}
+	}
 	return nil
 }

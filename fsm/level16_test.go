@@ -17,12 +17,15 @@ func TestLevel16CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.laterSettings(16)
 	r.rounds("before")
 	r.causes("before", false)
+	r.leavers("before", false)
 
 	r.toLevel(16)
 
 	r.retries()
 	r.rounds("after")
 	r.causes("after", true)
+	r.leavers("after", true)
+	r.endings()
 	r.laterSettings(16)
 	r.snapshot("end.snapshot.gz")
 	r.keep()

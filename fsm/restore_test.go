@@ -37,7 +37,7 @@ func fates() map[string]struct{ restore, recovery fate } {
 		tableOccurrences, tableFailures, tableRules, tableLicense, tablePasses, tableClock, tableAcknowledgements, tableKeyed, tableFiles,
 		tableTaskFiles, tableOneWriter, tableHomes, tableDeployments, tableApplications, tableProviders, tableSignOuts, tableGrants,
 		tableUsers, tableUserTokens, tableLogouts, tableTransactions, tableSilences, tableAlarmTest, tableReceivers, tableAlerts,
-		tableCatalogue, tableSeatGroups, tableCertificates)
+		tableCatalogue, tableSeatGroups, tableCertificates, tableConsoleSignOuts)
 	add(rowsChanged, rowsKept,
 		tableCluster, tableSettings, tableJoinTokens, tableTokens, tableSecrets, tableTasks, tableSeatCount, tableAssignments, tableHeldSeats)
 	add(rowsChanged, rowsChanged, tableNodes, tableDataKeys, tableAudit, tableLibraries, tableRetention, tableEngines, tableFormerNodes)

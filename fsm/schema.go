@@ -63,6 +63,8 @@ const (
 	tableUserTokens = "user_tokens"
 	tableLogouts    = "logouts"
 
+	tableConsoleSignOuts = "console_sign_outs"
+
 	tableTransactions = "transaction_parts"
 
 	tableEngines     = "engines"
@@ -214,6 +216,9 @@ func tables() []table {
 			"Each app's last five deployments, with their results and the revisions of their code and data"},
 		{tableFailures, 90, func() any { return new(Failures) }, func(r any) []byte { return []byte(r.(*Failures).Task) }, false, InOccurrences,
 			"Each task's failed runs that no later run has made up for"},
+		{tableConsoleSignOuts, 95, func() any { return new(ConsoleSignOuts) },
+			func(r any) []byte { return []byte(r.(*ConsoleSignOuts).Actor) }, true, 0,
+			"The latest sign-outs from the console of each API token and each user of a socket"},
 	}
 }
 

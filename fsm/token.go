@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/go-msgpack/v2/codec"
+
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -26,6 +28,18 @@ type Token struct {
 	Tags      []string // limits the token to nodes with these tags; empty for all
 	SignedOut Stamp    // browser sign-ins made with the token before this time are invalid
 	Tasks     []string // limits the token to tasks that match these patterns; empty for all (feature level 5)
+
+	// From feature level 16:
+	SuspendedWith uint64 // User.Created of the disabled user who holds the token, which is invalid meanwhile; otherwise 0
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (t *Token) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, t, "Tasks") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (t *Token) CodecDecodeSelf(d *codec.Decoder) {
+	type plain Token
+	d.MustDecode((*plain)(t))
 }
 
 // Scoped reports whether the token is limited to certain documents, nodes or tasks.

@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -36,6 +37,18 @@ type User struct {
 	Hash   string // Argon2id hash of the password
 	By     string // the actor that wrote the row
 	At     Stamp
+
+	// From feature level 16:
+	Disabled bool // the user cannot sign in, and the user's tokens are invalid
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (u *User) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, u, "At") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (u *User) CodecDecodeSelf(d *codec.Decoder) {
+	type plain User
+	d.MustDecode((*plain)(u))
 }
 
 // User returns a local user by name, or nil.
@@ -46,11 +59,15 @@ func (v View) Users() []*User { return all[*User](v.txn, tableUsers) }
 
 // PutUser creates or updates a local user. An empty Hash keeps the current password.
 type PutUser struct {
-	User User // Meta, By and At are ignored
+	User User // Meta, By, At and Disabled are ignored
 	If   Match
 
 	// From feature level 14:
 	Role Role // for the user's entry in sign_in.roles; "" keeps the entry
+
+	// From feature level 16:
+	Disabled *bool    // nil keeps the user as enabled or disabled
+	Suspend  []string // the IDs of API tokens that are invalid while the user is disabled
 }
 
 // CodecEncodeSelf implements codec.Selfer.
@@ -68,6 +85,9 @@ func (c *PutUser) auditSummary() (string, string) {
 }
 
 func (c *PutUser) level() uint32 {
+	if c.Disabled != nil {
+		return LevelLeavers
+	}
 	if c.Role != "" {
 		return LevelLocalRoles
 	}
@@ -96,21 +116,51 @@ func (c *PutUser) apply(t *tx) *Error {
 	if err != nil {
 		return err
 	}
-	if row.Hash == "" {
-		row.Hash = old.Hash
-	} else if old != nil {
-		// A password change ends all sign-ins made with the old password.
+
+	wasDisabled := old != nil && old.Disabled
+	row.Disabled = wasDisabled
+	if c.Disabled != nil && levelIn(t.txn) >= LevelLeavers { // Older nodes would not decode the field.
+		row.Disabled = *c.Disabled
+	}
+
+	// A password change ends all sign-ins made with the old password. Enabling a user must not revive any either.
+	if old != nil && (row.Hash != "" || row.Disabled && !wasDisabled) {
 		if err := t.signOut(row.Name, 0); err != nil {
 			return err
 		}
 	}
+	if row.Hash == "" {
+		row.Hash = old.Hash
+	}
+
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
 	t.put(tableUsers, &row)
+	if row.Disabled || wasDisabled {
+		t.suspendTokens(&row, c.Suspend)
+	}
 	if roles != TextKey(SignInRoles).In(viewOf(t.txn)) && len(t.changes) < maxChanges { // The audit log shortens a long setting.
 		t.changes = append(t.changes, Change{Field: "role", After: string(c.Role)})
 	}
 	t.putRoles(roles)
 	return nil
+}
+
+// suspendTokens suspends the API tokens with the given IDs if a user is disabled, and otherwise resumes all that were suspended with them.
+func (t *tx) suspendTokens(u *User, ids []string) {
+	for _, old := range all[*Token](t.txn, tableTokens) {
+		row := *old
+		switch {
+		case u.Disabled && old.SuspendedWith == 0 && slices.Contains(ids, old.ID):
+			row.SuspendedWith, row.SignedOut = u.Created, t.now
+		case !u.Disabled && old.SuspendedWith == u.Created:
+			row.SuspendedWith = 0
+		default:
+			continue
+		}
+
+		row.Modified = t.rev
+		t.put(tableTokens, &row)
+	}
 }
 
 // isTrimmedLine reports whether s is UTF-8, has no ASCII control character, and neither begins nor ends with white space.
@@ -134,15 +184,30 @@ func (u *User) check() *Error {
 }
 
 func (u *User) auditFields() []auditField {
-	return []auditField{{"groups", strings.Join(u.Groups, ",")}}
+	return []auditField{{"groups", strings.Join(u.Groups, ",")}, {"disabled", strconv.FormatBool(u.Disabled)}}
 }
 
 var _ auditedRow = (*User)(nil)
 
-// RemoveUser deletes a local user, signs them out, revokes their tokens and removes their own role.
+// RemoveUser deletes a local user, signs them out, revokes the user tokens in their name and removes their own role.
 type RemoveUser struct {
 	Name string
 	If   Match
+
+	// From feature level 16. The proposer finds these, because comparing names needs Unicode's normalization. Any that are gone are skipped.
+	Grantees []Pair   // entries of Grant.To to drop, by application; a grant stays even if it then names nobody
+	Roles    []string // entries of sign_in.roles to drop
+	KeepRole bool     // keep the user's own entry of sign_in.roles
+	Tokens   []string // the IDs of API tokens and of further user tokens to revoke
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (c *RemoveUser) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, c, "If") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (c *RemoveUser) CodecDecodeSelf(d *codec.Decoder) {
+	type plain RemoveUser
+	d.MustDecode((*plain)(c))
 }
 
 func (*RemoveUser) kind() Kind                       { return KindRemoveUser }
@@ -162,7 +227,21 @@ func (c *RemoveUser) apply(t *tx) *Error {
 	t.del(tableUsers, old)
 	ignoreCase := UserIgnoreCase.In(viewOf(t.txn)) // A token that was created before this setting was enabled may have a mixed-case name.
 	t.revokeUserTokens(func(k *UserToken) bool { return k.User == c.Name || ignoreCase && unicode15.ToLower(k.User) == c.Name })
-	t.dropUserRole(c.Name)
+	if levelIn(t.txn) < LevelLeavers { // Older nodes would not decode the other fields.
+		t.dropUserRole(c.Name)
+		return nil
+	}
+
+	if !c.KeepRole {
+		t.dropUserRole(c.Name)
+	}
+	t.dropRoles(func(entry string) bool { return slices.Contains(c.Roles, entry) })
+	t.dropGrantees(c.Grantees)
+
+	t.revokeUserTokens(func(k *UserToken) bool { return slices.Contains(c.Tokens, k.ID) })
+	for _, id := range c.Tokens {
+		_ = (&RevokeToken{ID: id}).apply(t) // It rejects only an ID that no API token has.
+	}
 	return nil
 }
 

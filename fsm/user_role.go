@@ -43,8 +43,12 @@ func (t *tx) dropUserRole(user string) {
 	if levelIn(t.txn) < LevelLocalRoles {
 		return
 	}
+	t.dropRoles(func(entry string) bool { return isLocalEntry(entry, user) })
+}
+
+func (t *tx) dropRoles(chosen func(entry string) bool) {
 	entries := splitList(TextKey(SignInRoles).In(viewOf(t.txn)))
-	t.putRoles(strings.Join(slices.DeleteFunc(entries, func(entry string) bool { return isLocalEntry(entry, user) }), ","))
+	t.putRoles(strings.Join(slices.DeleteFunc(entries, chosen), ","))
 }
 
 func (t *tx) putRoles(value string) {

@@ -178,7 +178,7 @@ func DiscardingOutput(ctx context.Context) context.Context {
 
 // AppRemoval is the body of POST /v1/apps/{app}/remove.
 type AppRemoval struct {
-	KeepData bool `json:"keep_data,omitempty"`
+	KeepData bool `json:"keep_data,omitempty"` // also keeps its grants
 }
 
 func appPath(name string) string { return "/v1/apps/" + segment(name) }
@@ -214,7 +214,7 @@ func (c *Client) RollBackAppTo(ctx context.Context, name string, to RollbackSpec
 	return c.publish(ctx, appPath(name)+"/rollback", to, tell)
 }
 
-// RemoveApp deletes an app's files and its data, but not its secrets. tell may be nil.
+// RemoveApp deletes an app's files, its data and the grants for exactly that app, but not its secrets. tell may be nil.
 func (c *Client) RemoveApp(ctx context.Context, name string, how AppRemoval, tell func(FileProgress)) (Published, error) {
 	return c.publish(ctx, appPath(name)+"/remove", how, tell)
 }

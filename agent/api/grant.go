@@ -11,7 +11,7 @@ type GrantSpec struct {
 	Application string   `json:"application,omitempty"` // "" means the default application
 	Document    string   `json:"document,omitempty"`    // pattern of document names, with * and ?
 	Path        string   `json:"path,omitempty"`        // pattern of paths, as an alternative to Document
-	To          []string `json:"to"`                    // user:NAME, group:NAME, signed-in or anyone
+	To          []string `json:"to"`                    // user:NAME, group:NAME, signed-in or anyone; an empty list names nobody
 
 	// Reach says what a grant for paths opens: "path" for only these paths, or "application" for also the addresses that name no
 	// document and no granted path. If a request omits it, an existing grant for paths keeps its reach, and a new one gets "path". Grants

@@ -192,8 +192,10 @@ type Published struct {
 
 	Open    []OpenFile `json:"open,omitempty"`    // files that delay the change on their nodes
 	Held    []HeldFile `json:"held,omitempty"`    // for each node that holds the change back, one of its files
-	Warning string     `json:"warning,omitempty"` // for a deployment or rollback: why the app's recorded data is incomplete
+	Warning string     `json:"warning,omitempty"` // why an app's recorded data is incomplete, or why a removed app's grants stay
 	Run     string     `json:"run,omitempty"`     // for a deployment or rollback: the ID of the run of the app's script
+
+	Grants []string `json:"grants,omitempty"` // for the removal of an app: the names of the grants that were deleted with it
 }
 
 // HeldFile is a library file that a node holds back until a task's run there has ended.

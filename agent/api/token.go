@@ -12,6 +12,8 @@ const (
 	TokenExpired = "expired"
 	TokenUsedUp  = "used_up"
 	TokenRevoked = "revoked"
+
+	TokenSuspended = "suspended" // invalid until its local user is enabled
 )
 
 // JoinToken lets machines join the cluster. Its secret is shown only once, in the NewJoinToken response.

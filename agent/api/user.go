@@ -11,6 +11,7 @@ type UserChange struct {
 	Groups   []string `json:"groups,omitempty"`
 	Password string   `json:"password,omitempty"` // "" keeps the current password
 	Role     string   `json:"role,omitempty"`     // for the user's entry in sign_in.roles; "" keeps the entry, and "none" removes it
+	Disabled *bool    `json:"disabled,omitempty"` // nil keeps the user as enabled or disabled
 }
 
 // User is a local user, whose account the cluster stores. The API never returns the password.
@@ -24,7 +25,11 @@ type User struct {
 	By     string    `json:"by"`
 	At     time.Time `json:"at,omitzero"`
 
-	// NamedIn lists what gives access to this name, as "grant NAME" or "sign_in.roles". These outlast the user. It is omitted in lists.
+	Disabled bool `json:"disabled,omitempty"` // the user cannot sign in, and the user's tokens are suspended
+
+	// Effects is set only in the response to a change. It says what else has changed, such as the tokens that a removal has revoked.
+	Effects []string `json:"effects,omitempty"`
+	// NamedIn lists what gives access to this name, as "grant NAME" or "sign_in.roles". It is omitted in lists.
 	NamedIn []string `json:"named_in,omitempty"`
 	// Warnings is set only in the response to a PUT. It names the groups that the user has lost, and the tokens that keep a lost right.
 	Warnings []string `json:"warnings,omitempty"`
@@ -45,8 +50,26 @@ func (c *Client) PutUser(ctx context.Context, name string, u UserChange, opts ..
 	return exchange[User](ctx, c, http.MethodPut, "/v1/users/"+segment(name), u, opts)
 }
 
-// RemoveUser removes a local user and signs the user out.
+// RemoveUser is RemoveUserWith with the default options.
 func (c *Client) RemoveUser(ctx context.Context, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/users/"+segment(name), nil, opts)
+	_, err := c.RemoveUserWith(ctx, name, UserRemoval{}, opts...)
 	return err
+}
+
+// UserRemoval holds the query parameters of DELETE /v1/users/{user}.
+type UserRemoval struct {
+	KeepAccess   bool // leave the name in grants and in sign_in.roles
+	RevokeTokens bool // revoke all tokens that the user has created
+}
+
+// RemoveUserWith removes a local user and signs the user out. It drops the name from grants and roles, and revokes the tokens that are
+// named after the user and the admin tokens that the user has created, except the caller's. It returns the former user.
+func (c *Client) RemoveUserWith(ctx context.Context, name string, how UserRemoval, opts ...Option) (User, error) {
+	if how.KeepAccess {
+		opts = append(opts, param("keep_access", "true"))
+	}
+	if how.RevokeTokens {
+		opts = append(opts, param("revoke_tokens", "true"))
+	}
+	return exchange[User](ctx, c, http.MethodDelete, "/v1/users/"+segment(name), nil, opts)
 }

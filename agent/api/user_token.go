@@ -9,7 +9,7 @@ import (
 // UserTokenSpec is the body of POST /v1/user-tokens.
 type UserTokenSpec struct {
 	User        string   `json:"user"`
-	Groups      []string `json:"groups,omitempty"`      // used to match grants; the identity provider is not queried
+	Groups      []string `json:"groups,omitzero"`       // used to match grants; if nil, a local user's present groups are copied
 	Application string   `json:"application,omitempty"` // "" means the default application
 	Note        string   `json:"note,omitempty"`
 	TTL         Duration `json:"ttl,omitempty"` // default 90 days; at most a year
@@ -24,7 +24,7 @@ type UserToken struct {
 	Groups      []string  `json:"groups,omitempty"`
 	Application string    `json:"application"`
 	Note        string    `json:"note,omitempty"`
-	State       string    `json:"state"` // valid, expired or revoked
+	State       string    `json:"state"` // valid, suspended, expired or revoked
 	Expires     time.Time `json:"expires"`
 	Revoked     time.Time `json:"revoked,omitzero"`
 	By          string    `json:"by"`

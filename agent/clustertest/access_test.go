@@ -28,7 +28,8 @@ type teamCluster struct {
 }
 
 func newTeamCluster(t *testing.T, users ...string) *teamCluster {
-	c := &teamCluster{Cluster: New(t, 1, twoEngines(t)), users: map[string]*visitor{}, groups: map[string][]string{}}
+	listens := func(n *Node) { n.Config.API.Listen = n.Host.IP() + ":14748" }
+	c := &teamCluster{Cluster: New(t, 1, twoEngines(t), listens), users: map[string]*visitor{}, groups: map[string][]string{}}
 	n, ctx := c.Node(1), t.Context()
 	for _, name := range append(users, "") {
 		c.users[name] = c.newVisitor(n)

@@ -92,7 +92,8 @@ func (a *accounts) SignIn(ctx context.Context, name, password string, try func(s
 	if err := a.checkPassword(ctx, name, row, password, try); err != nil {
 		return nil, err
 	}
-	return userOf(row), nil
+	// The check takes a while, in which the user may have been disabled.
+	return a.Again(ctx, account.LocalPrefix+row.Name)
 }
 
 // checkPassword checks the password of a local user. If row is nil, the name still goes through try and the check, so that it cannot be
@@ -175,7 +176,11 @@ func (a *accounts) Again(ctx context.Context, subject string) (*account.User, er
 	case !own && a.directory != nil:
 		return a.unlessLocal(a.directory.Again(ctx, subject))
 	case own:
-		if row := a.p.View().User(name); row != nil {
+		row := a.p.View().User(name)
+		if row != nil && row.Disabled {
+			return nil, account.Fail(account.Disabled, "local user %.256q is disabled", name)
+		}
+		if row != nil {
 			return userOf(row), nil
 		}
 	}
@@ -198,6 +203,9 @@ func (p *Projection) tryLocal(ctx context.Context, v fsm.View, user, password st
 	row := findLocalUser(v, user)
 	if row == nil {
 		return fmt.Errorf("%.256q is not a local user", user)
+	}
+	if row.Disabled {
+		return fmt.Errorf("local user %s is disabled", row.Name)
 	}
 	report("%s is a local user with these groups: %s", row.Name, cmp.Or(strings.Join(row.Groups, ", "), "none"))
 	if password == "" {

@@ -171,7 +171,7 @@ func (p *Projection) refreshSignOuts(v fsm.View) {
 		outs.Logouts[l.Of] = l.Modified
 	}
 	for _, k := range tokens {
-		if k.Revoked != 0 {
+		if k.Revoked != 0 || grant.IsDisabled(v, k.User) {
 			outs.Passes[tokenNumber(k)] = true
 		}
 	}

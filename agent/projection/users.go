@@ -396,6 +396,8 @@ func checkUserToken(v fsm.View, token, application string, now time.Time) (*fsm.
 		return nil, errors.New("it is unknown to this cluster")
 	case k.Revoked != 0:
 		return nil, errors.New("it was revoked")
+	case grant.IsDisabled(v, k.User):
+		return nil, errors.New("its user is disabled")
 	case !now.Before(k.Expires.Time()):
 		return nil, errors.New("it has expired")
 	case k.Application != application:

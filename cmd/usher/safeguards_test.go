@@ -235,11 +235,11 @@ func accessSafeguards() []safeguard {
 		console: shows(submitted("new-user", "name=ben", "password=a long password", "role=none"), "access through local:ben=admin"),
 		file:    shows(applied(`users: {ben: {password: "${secret:long}"}}`, secretsFlag), "gets access through local:ben=admin"),
 	}, {
-		name: "a removed user keeps tokens and grants", from: "access.userRemove access.warnOfTokens console.removeUserDialog",
+		name: "a removed user loses tokens and grants", from: "access.userRemove access.warnOfTokens console.removeUserDialog console.userChanged console.disableUserDialog",
 		given:   append(slices.Clip(withLeaver), mustRun("grant add pay --application wiki --to user:ada --yes")),
-		command: shows(script("user remove ada --yes"), "usher token revoke", "access through grant pay", succeeded),
-		console: shows(opened("users/ada/remove"), "may hold these tokens", "unless you edit: grant pay"),
-		file:    shows(applied("users: {}", "--prune"), "usher token revoke", "access through grant pay", succeeded),
+		command: shows(script("user remove ada --yes"), "is revoked", "name nobody: pay", succeeded),
+		console: shows(submitted("users/ada/remove"), "is revoked", "name nobody: pay"),
+		file:    shows(applied("users: {}", "--prune"), "is revoked", "name nobody: pay", succeeded),
 	}, {
 		name: "a user who is signed out keeps tokens", from: "access.userSignOut console.signUserOut console.signUserOutDialog", given: withLeaver,
 		command: shows(script("user sign-out ada --yes"), "usher token revoke", "no session has the user name", succeeded),

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"net/http"
 	"strings"
 
@@ -86,7 +87,7 @@ func grantIn(v fsm.View, name string) (api.Grant, error) {
 func grantOf(g *fsm.Grant) api.Grant {
 	return api.Grant{
 		Row: rest.RowOf(g.Meta), Name: g.Name, By: g.By, At: g.At.Time(),
-		GrantSpec: api.GrantSpec{Application: g.Application, Document: g.Document, Path: g.Path, To: g.To, Reach: g.Reach},
+		GrantSpec: api.GrantSpec{Application: g.Application, Document: g.Document, Path: g.Path, To: rest.NonNil(g.To), Reach: g.Reach},
 	}
 }
 
@@ -96,7 +97,7 @@ func putGrant(c *rest.Call, in api.GrantSpec) (api.Grant, error) {
 	if err != nil {
 		return api.Grant{}, err
 	}
-	if err := CheckNewGrant(before, name, in); err != nil {
+	if err := cmp.Or(CheckGrantees(in), CheckNewGrant(before, name, in)); err != nil {
 		return api.Grant{}, err
 	}
 
@@ -128,6 +129,15 @@ func CheckNewGrant(v fsm.View, name string, in api.GrantSpec) error {
 		return nil
 	}
 	return rest.Invalid(why, next)
+}
+
+// CheckGrantees returns a problem if a grant lacks its list of users, which is a mistake, unlike an empty list.
+func CheckGrantees(in api.GrantSpec) error {
+	if in.To != nil {
+		return nil
+	}
+	return rest.Invalid("the grant does not say to whom it gives access",
+		"set to: list user:NAME, group:NAME, signed-in or anyone, or write [] for nobody")
 }
 
 // defaultReach returns the reach of a grant for paths whose request names none. An existing grant keeps its stored value.

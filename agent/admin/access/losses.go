@@ -14,8 +14,8 @@ import (
 )
 
 // LossWarnings names the roles and groups that a change takes from users, and the tokens that keep them. The first state must be a stored
-// one, which has the tokens.
-func LossWarnings(before, after fsm.View, now time.Time) (out []string) {
+// one, which has the tokens. ended lists the IDs of the tokens that the change revokes or suspends.
+func LossWarnings(before, after fsm.View, now time.Time, ended ...string) (out []string) {
 	dropped := grant.DroppedRoles(before, after)
 	if len(dropped) > 0 {
 		out = append(out, fmt.Sprintf("%s no longer has these entries: %s", grant.SettingRoles, strings.Join(dropped, ", ")))
@@ -36,7 +36,7 @@ func LossWarnings(before, after fsm.View, now time.Time) (out []string) {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		out = append(out, userLosses(before, after, name, now)...)
+		out = append(out, userLosses(before, after, name, now, ended)...)
 	}
 	return out
 }
@@ -52,23 +52,26 @@ func rights(v fsm.View, name string) (role fsm.Role, groups []string) {
 }
 
 // userLosses is LossWarnings for one user.
-func userLosses(before, after fsm.View, name string, now time.Time) (out []string) {
+func userLosses(before, after fsm.View, name string, now time.Time, ended []string) (out []string) {
 	oldRole, oldGroups := rights(before, name)
 	role, groups := rights(after, name)
 	losesRole := oldRole != "" && !role.Includes(oldRole)
 	isMember := grant.MemberOf(groups)
 	left := slices.DeleteFunc(slices.Clone(oldGroups), func(group string) bool { return isMember(grant.Group(group)) })
-	isRemoved := before.User(name) != nil && after.User(name) == nil
-	if !losesRole && !isRemoved && len(left) == 0 {
+	was, is := before.User(name), after.User(name)
+	isRemoved := was != nil && is == nil
+	losesAll := isRemoved || was != nil && !was.Disabled && is.Disabled
+	if !losesRole && !losesAll && len(left) == 0 {
 		return nil
 	}
-	if len(left) > 0 {
+	if len(left) > 0 && !isRemoved {
 		out = append(out, fmt.Sprintf("user %s is no longer in these groups: %s", name, strings.Join(left, ", ")))
 	}
 
 	own, ofPrograms := tokensOf(before, name, now)
 	for _, t := range own {
-		if isRemoved || losesRole && !role.Includes(fsm.Role(t.Role)) {
+		keepsRole := losesAll || losesRole && !role.Includes(fsm.Role(t.Role))
+		if keepsRole && t.State == api.TokenValid && !slices.Contains(ended, t.ID) {
 			out = append(out, fmt.Sprintf("the API token %s (created by %s) keeps the role %s; if %s holds it, run usher token revoke %s",
 				t.Name, t.By, t.Role, name, t.ID))
 		}
@@ -76,14 +79,15 @@ func userLosses(before, after fsm.View, name string, now time.Time) (out []strin
 
 	hasLeft := grant.MemberOf(left)
 	for _, t := range ofPrograms {
-		if isRemoved && t.User == name { // The removal revokes the tokens in the user's own name.
+		endsWithUser := t.User == name && (isRemoved || grant.IsDisabled(after, name))
+		if endsWithUser || slices.Contains(ended, t.ID) {
 			continue
 		}
 
 		// Only an administrator can create such a token, and it may act as any user.
 		keepsGroup := slices.ContainsFunc(t.Groups, func(group string) bool { return hasLeft(grant.Group(group)) })
 		wasAdmin := losesRole && oldRole == fsm.RoleAdmin
-		if isRemoved || keepsGroup || wasAdmin {
+		if losesAll || keepsGroup || wasAdmin {
 			out = append(out, fmt.Sprintf("a token for programs of %s (created by %s) keeps its access and its groups (%s); "+
 				"if %s holds it, run usher user-token revoke %s",
 				t.User, t.By, cmp.Or(strings.Join(t.Groups, ", "), "none"), name, t.ID))
@@ -92,7 +96,7 @@ func userLosses(before, after fsm.View, name string, now time.Time) (out []strin
 	return out
 }
 
-// tokensOf returns the valid tokens that a user may hold; see grant.TokensOf.
+// tokensOf returns the tokens that a user may hold; see grant.TokensOf.
 func tokensOf(v fsm.View, user string, now time.Time) ([]api.Token, []api.UserToken) {
 	var tokens []api.Token
 	for _, t := range v.Tokens() {
@@ -100,7 +104,7 @@ func tokensOf(v fsm.View, user string, now time.Time) ([]api.Token, []api.UserTo
 	}
 	var userTokens []api.UserToken
 	for _, t := range v.UserTokens() {
-		userTokens = append(userTokens, userTokenOf(t, now))
+		userTokens = append(userTokens, userTokenOf(v, t, now))
 	}
 	return grant.TokensOf(user, tokens, userTokens)
 }

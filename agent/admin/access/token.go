@@ -115,8 +115,10 @@ func tokenOf(v fsm.View, t *fsm.Token, now time.Time) api.Token {
 	switch {
 	case t.Revoked != 0:
 		state = api.TokenRevoked
-	case !rest.TokenValid(t, now):
+	case t.Expires != 0 && fsm.StampOf(now) >= t.Expires:
 		state = api.TokenExpired
+	case t.SuspendedWith != 0:
+		state = api.TokenSuspended
 	}
 	out := api.Token{
 		Row: rest.RowOf(t.Meta), ID: t.ID, Name: t.Name, Role: string(t.Role), State: state,

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -22,9 +24,11 @@ func (h *handlers) userRoutes() []rest.Route {
 	return []rest.Route{
 		rest.ListRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, rest.WithTables(fsm.InSignIns|fsm.InSettings)),
 		rest.ShowRoute(one, fsm.RoleViewer, "Show a local user", showUser, rest.WithTables(fsm.InSignIns|fsm.InSettings|fsm.InGrants)),
-		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser, "Create or update a local user; a new password signs the user out", h.putUser,
-			rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove and sign out a local user", removeUser, rest.WithCondition),
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser,
+			"Create, update, disable or enable a local user; a new password signs the user out", h.putUser, rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove a local user, with their access and their tokens", removeUser,
+			rest.WithCondition, rest.WithQuery("keep_access", "leave the name in grants and roles"),
+			rest.WithQuery("revoke_tokens", "revoke all tokens that the user has created, except the caller's")),
 	}
 }
 
@@ -49,7 +53,9 @@ func userIn(v fsm.View, name string) (api.User, error) {
 
 func userOf(v fsm.View, u *fsm.User) api.User {
 	role, rule := grant.RoleOf(v, grant.Account{Provider: fsm.SignInProvider.In(v), Name: u.Name, Local: u})
-	return api.User{Row: rest.RowOf(u.Meta), Name: u.Name, Groups: u.Groups, Role: string(role), Rule: rule, By: u.By, At: u.At.Time()}
+	return api.User{
+		Row: rest.RowOf(u.Meta), Name: u.Name, Groups: u.Groups, Role: string(role), Rule: rule, By: u.By, At: u.At.Time(), Disabled: u.Disabled,
+	}
 }
 
 func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
@@ -65,13 +71,17 @@ func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
 	}
 
 	before := c.Backend().View()
-	if _, err := c.Propose(&fsm.PutUser{User: row, If: c.Condition.Match, Role: fsm.Role(in.Role)}); err != nil {
+	put := &fsm.PutUser{User: row, If: c.Condition.Match, Role: fsm.Role(in.Role)}
+	leaver := Leaver{Stored: before, Config: before, Name: row.Name, Caller: c.Caller, Now: c.Now()}
+	effects := leaver.SetDisabled(put, in.Disabled)
+	if _, err := c.Propose(put); err != nil {
 		return api.User{}, err
 	}
 
 	out, err := userIn(c.View, row.Name)
+	out.Effects = effects
 	if before.User(row.Name) != nil {
-		out.Warnings = userLosses(before, c.View, row.Name, c.Now())
+		out.Warnings = userLosses(before, c.View, row.Name, c.Now(), put.Suspend)
 	} else if provider := fsm.SignInProvider.In(c.View); provider != "" && !grant.UsesPasswordForm(c.View) {
 		out.Warnings = []string{fmt.Sprintf("user %s cannot sign in while provider %s is in use, because that has its own sign-in page",
 			row.Name, provider)}
@@ -79,9 +89,30 @@ func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
 	return out, err
 }
 
-func removeUser(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
-	_, err := c.Propose(&fsm.RemoveUser{Name: rest.CanonicalUser(c.Backend().View(), c.Request.PathValue("user")), If: c.Condition.Match})
-	return api.Nothing{}, err
+func removeUser(c *rest.Call, _ api.Nothing) (api.User, error) {
+	keepAccess, keepErr := c.BoolParam("keep_access")
+	allTokens, tokensErr := c.BoolParam("revoke_tokens")
+	before, readErr := c.Read()
+	if err := cmp.Or(keepErr, tokensErr, readErr); err != nil {
+		return api.User{}, err
+	}
+
+	name := rest.CanonicalUser(before, c.Request.PathValue("user"))
+	leaver := Leaver{Stored: before, Config: before, Name: name, Caller: c.Caller, Now: c.Now()}
+	remove, effects := leaver.Removal(RemovalScope{Grants: !keepAccess, Roles: !keepAccess, Tokens: true, AllTokens: allTokens})
+	remove.If, remove.KeepRole = c.Condition.Match, keepAccess
+	if _, err := c.Propose(remove); err != nil {
+		return api.User{}, err
+	}
+
+	// The user is unknown if this request repeats an earlier one.
+	out, _ := userIn(before, name)
+	out.Effects = effects
+	out.Warnings = userLosses(before, c.View, name, c.Now(), remove.Tokens)
+	if namedIn := grant.NamedIn(c.View, name); len(namedIn) > 0 {
+		out.Warnings = append(out.Warnings, "a new user named "+name+" would get access through "+strings.Join(namedIn, ", "))
+	}
+	return out, nil
 }
 
 // maxUserTokenTTL is a day less than the state machine's limit, to allow for clock differences between nodes.
@@ -101,17 +132,19 @@ func (h *handlers) userTokenRoutes() []rest.Route {
 
 func listUserTokens(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.UserToken], error) {
 	return rest.ListOf(w, v.UserTokens(), func(k *fsm.UserToken) string { return k.ID }, func(k *fsm.UserToken) api.UserToken {
-		return userTokenOf(k, c.Now())
+		return userTokenOf(v, k, c.Now())
 	}), nil
 }
 
-func userTokenOf(k *fsm.UserToken, now time.Time) api.UserToken {
+func userTokenOf(v fsm.View, k *fsm.UserToken, now time.Time) api.UserToken {
 	state := api.TokenValid
 	switch {
 	case k.Revoked != 0:
 		state = api.TokenRevoked
 	case fsm.StampOf(now) >= k.Expires:
 		state = api.TokenExpired
+	case grant.IsDisabled(v, k.User):
+		state = api.TokenSuspended
 	}
 	return api.UserToken{
 		Row: rest.RowOf(k.Meta), ID: k.ID, User: k.User, Groups: k.Groups, Application: k.Application, Note: k.Note, State: state,
@@ -128,8 +161,18 @@ func (h *handlers) createUserToken(c *rest.Call, in api.UserTokenSpec) (api.NewU
 	if err != nil {
 		return api.NewUserToken{}, err
 	}
+
+	before, err := c.Read()
+	if err != nil {
+		return api.NewUserToken{}, err
+	}
+	name := rest.CanonicalUser(before, in.User)
+	if local := grant.LocalUser(before, account.LocalPrefix+name); local != nil && in.Groups == nil {
+		in.Groups = local.Groups
+	}
+
 	res, err := c.Propose(&fsm.CreateUserToken{Token: fsm.UserToken{
-		ID: id, Hash: hash[:], User: rest.CanonicalUser(c.Backend().View(), in.User), Groups: in.Groups,
+		ID: id, Hash: hash[:], User: name, Groups: in.Groups,
 		Application: cmp.Or(in.Application, fsm.DefaultApplication), Note: in.Note, Expires: fsm.StampOf(c.Now().Add(ttl)),
 	}})
 	if err != nil {
@@ -139,7 +182,7 @@ func (h *handlers) createUserToken(c *rest.Call, in api.UserTokenSpec) (api.NewU
 	if row == nil {
 		return api.NewUserToken{}, secretShownBefore(res)
 	}
-	return api.NewUserToken{UserToken: userTokenOf(row, c.Now()), Secret: secret}, nil
+	return api.NewUserToken{UserToken: userTokenOf(c.View, row, c.Now()), Secret: secret}, nil
 }
 
 func revokeUserToken(c *rest.Call, _ api.Nothing) (api.UserToken, error) {
@@ -152,5 +195,5 @@ func revokeUserToken(c *rest.Call, _ api.Nothing) (api.UserToken, error) {
 	if row == nil {
 		return api.UserToken{}, rest.NotFound("there is no user token %s", excerpt.Of(id, 32))
 	}
-	return userTokenOf(row, c.Now()), nil
+	return userTokenOf(c.View, row, c.Now()), nil
 }

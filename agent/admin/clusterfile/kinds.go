@@ -52,7 +52,7 @@ func kinds() []kind {
 	}, {
 		section: "users", names: namesOf(fsm.View.Users, func(r *fsm.User) string { return r.Name }),
 		get: getter(fsm.View.User, userOf), put: putter(putUser), canonical: rest.CanonicalUser,
-		remove: func(p *planner, name string) error { return p.do(&fsm.RemoveUser{Name: name}) },
+		remove: removeUser,
 	}, {
 		section: "grants", names: namesOf(fsm.View.Grants, func(r *fsm.Grant) string { return r.Name }),
 		get: getter(fsm.View.Grant, grantOf), put: putter(putGrant),
@@ -266,9 +266,16 @@ func putApplication(p *planner, name string, in api.ApplicationSpec) error {
 type userEntry struct {
 	Groups   []string `json:"groups,omitempty"`
 	Password string   `json:"password"`
+	Disabled *bool    `json:"disabled"` // if absent, a user whom an operator has disabled stays disabled
 }
 
-func userOf(_ fsm.View, u *fsm.User) any { return userEntry{u.Groups, reference(userSecrets + u.Name)} }
+func userOf(_ fsm.View, u *fsm.User) any {
+	out := userEntry{Groups: u.Groups, Password: reference(userSecrets + u.Name)}
+	if u.Disabled {
+		out.Disabled = &u.Disabled
+	}
+	return out
+}
 
 func putUser(p *planner, name string, in userEntry) error {
 	old := p.before.User(name)
@@ -278,14 +285,38 @@ func putUser(p *planner, name string, in userEntry) error {
 	}
 
 	p.warnOfLists(in.Groups, cmp.Or(old, &fsm.User{}).Groups)
-	return p.do(&fsm.PutUser{User: fsm.User{Name: name, Groups: in.Groups, Hash: hash}})
+	put := &fsm.PutUser{User: fsm.User{Name: name, Groups: in.Groups, Hash: hash}}
+	for _, effect := range p.leaver(name).SetDisabled(put, in.Disabled) {
+		p.warn("user %s is disabled, so %s", name, effect)
+	}
+	p.endedTokens = append(p.endedTokens, put.Suspend...)
+	return p.do(put)
+}
+
+// removeUser prunes a user. Pruning leaves in a section exactly what the file lists, so the sections that the file has stay as written.
+func removeUser(p *planner, name string) error {
+	isRestore := p.in.KeepSecrets
+	remove, effects := p.leaver(name).Removal(access.RemovalScope{Grants: !p.has["grants"], Roles: !p.has["settings"], Tokens: !isRestore})
+	for _, effect := range effects {
+		p.warn("user %s is removed, so %s", name, effect)
+	}
+	p.endedTokens = append(p.endedTokens, remove.Tokens...)
+	return p.do(remove)
+}
+
+func (p *planner) leaver(name string) access.Leaver {
+	return access.Leaver{Stored: p.before, Config: p.draft.View(), Name: name, Caller: p.call.Caller, Now: p.call.Now()}
 }
 
 func grantOf(_ fsm.View, g *fsm.Grant) any {
-	return api.GrantSpec{Application: g.Application, Document: g.Document, Path: g.Path, To: g.To, Reach: g.Reach}
+	return api.GrantSpec{Application: g.Application, Document: g.Document, Path: g.Path, To: rest.NonNil(g.To), Reach: g.Reach}
 }
 
 func putGrant(p *planner, name string, in api.GrantSpec) error {
+	if err := access.CheckGrantees(in); err != nil {
+		return err
+	}
+
 	// Only the restore of a snapshot sets KeepSecrets. Its grants are not new, and no one could correct them in the file.
 	if err := access.CheckNewGrant(p.before, name, in); err != nil && !p.in.KeepSecrets {
 		return err

@@ -27,8 +27,11 @@ type planner struct {
 	before fsm.View
 	draft  *fsm.Draft
 
-	commands []fsm.Command
-	warnings []string
+	has map[string]bool // the file's sections
+
+	commands    []fsm.Command
+	warnings    []string
+	endedTokens []string // the IDs of the tokens that the commands revoke or suspend
 
 	current  object              // the object that is being planned
 	replaced map[object][]string // the fields whose secrets get new values
@@ -47,6 +50,11 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 	if err != nil {
 		return api.ClusterPlan{}, err
 	}
+	p.has = map[string]bool{}
+	for _, s := range sections {
+		p.has[s.section] = true
+	}
+
 	for _, s := range sections {
 		if err := p.planSection(s); err != nil {
 			return api.ClusterPlan{}, err
@@ -85,7 +93,7 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 	p.warnOfUsers(after)
 	p.warnOfRules(after)
 	p.warnOfGrants(after)
-	p.warnings = append(p.warnings, access.LossWarnings(p.before, after, p.call.Now())...)
+	p.warnings = append(p.warnings, access.LossWarnings(p.before, after, p.call.Now(), p.endedTokens...)...)
 	p.warnOfUnusedSecrets()
 
 	widens := append(grant.Widened(p.before, after), omittedHTTPS(p.before, after)...)

@@ -38,6 +38,7 @@ func (v *request) actionLabels() map[string]string {
 		"task.pause": v.T("Pause or resume task"), "task.run": v.T("Run task"), "task.run-at": v.T("Run task for a given time"),
 		"occurrence.cancel": v.T("Cancel run"), "token.create": v.T("Create API token"), "token.issue": v.T("Issue API token"),
 		"token.revoke": v.T("Revoke API token"), "token.sign-out": v.T("Sign out of the console"),
+		"session.close": v.T("End session"), "app.remove-grants": v.T("Remove grants of an app"),
 		"user.put": v.T("Save user"), "user.remove": v.T("Remove user"), "user.sign-out": v.T("Sign out user"),
 		"user-token.create": v.T("Create user token"), "user-token.revoke": v.T("Revoke user token"),
 		"warning.acknowledge": v.T("Acknowledge warning"), "warning.silence": v.T("Silence warning"),

@@ -138,7 +138,7 @@ func (p *applicationPage) grants() (table, error) {
 	for _, g := range all.Items[:t.Finder.Shown] {
 		t.Rows = append(t.Rows, row{
 			Name: g.Name, Href: at("people", "grants", g.Name), Buttons: p.grantButtons(g, "quiet"),
-			Cells: []cell{{Text: cmp.Or(g.Document, g.Path), Code: true}, {Text: strings.Join(g.To, ", ")}},
+			Cells: []cell{{Text: cmp.Or(g.Document, g.Path), Code: true}, {Text: p.grantees(g.To)}},
 		})
 	}
 	return t, err

@@ -340,7 +340,7 @@ func userTokenDialog(v *request) (*dialog, error) {
 		Back:  at("access"), Do: v.T("Create token"),
 		Fields: []field{
 			{Name: "user", Label: v.T("User"), Hint: "ada@corp.example", Required: true},
-			{Name: "groups", Label: v.T("Groups"), Help: v.T("One per line. Grants are checked against these groups."), Kind: "area"},
+			{Name: "groups", Label: v.T("Groups"), Help: v.T("One per line. If you leave this empty, a local user's groups apply."), Kind: "area"},
 			application,
 			{Name: "note", Label: v.T("Note")},
 			{Name: "ttl", Label: v.T("Valid for"), Kind: "select", Value: "2160h", Options: v.lifetimes()},
@@ -360,8 +360,11 @@ func newUserToken(v *request, form url.Values) (*pageModel, error) {
 	if err := v.refuseLists("groups", lines(form.Get("groups")), nil); err != nil {
 		return nil, err
 	}
+
+	var groups []string // An empty field means a local user's own groups.
+	groups = append(groups, lines(form.Get("groups"))...)
 	t, err := v.api.CreateUserToken(v.ctx(), api.UserTokenSpec{
-		User: form.Get("user"), Groups: lines(form.Get("groups")), Application: strings.TrimSpace(form.Get("application")),
+		User: form.Get("user"), Groups: groups, Application: strings.TrimSpace(form.Get("application")),
 		Note: strings.TrimSpace(form.Get("note")), TTL: ttl,
 	})
 	return v.secret(v.T("Token for %s", t.User), v.T("Copy the token now. It will not be shown again."), at("access"), t.Secret), err

@@ -44,7 +44,7 @@ func (v *request) grants() ([]table, error) {
 		}
 		t.Rows = append(t.Rows, row{
 			Name: g.Name, Href: at("people", "grants", g.Name),
-			Cells:   []cell{what, {Text: strings.Join(g.To, ", ")}, {Text: g.Application}},
+			Cells:   []cell{what, {Text: v.grantees(g.To)}, {Text: g.Application}},
 			Buttons: v.grantButtons(g, "quiet"),
 		})
 	}
@@ -82,7 +82,7 @@ func showGrant(v *request) (*pageModel, error) {
 		lead = append(lead, v.T("The grant also opens every address that names no document and no granted path."))
 	}
 	return &pageModel{
-		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")), Lead: strings.Join(lead, " "),
+		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), v.grantees(g.To)), Lead: strings.Join(lead, " "),
 		Up: &link{v.T("Users"), at("people")}, Buttons: v.grantButtons(g, ""),
 		Parts: []string{"grant"}, Data: &grantPage{v, g.Warnings},
 	}, nil
@@ -300,7 +300,7 @@ func removeGrantDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	return &dialog{
-		Title: v.T("Revoke access to %s from %s?", cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")),
+		Title: v.T("Revoke access to %s from %s?", cmp.Or(g.Document, g.Path), v.grantees(g.To)),
 		Text: append(v.changesText(g.IfRemoved),
 			v.T("These users lose access within two seconds, even to open documents, unless another grant applies."),
 			v.T("The application %s remains restricted to users with a grant. "+
@@ -314,3 +314,6 @@ func removeGrantDialog(v *request) (*dialog, error) {
 func removeGrant(v *request, form url.Values) (*pageModel, error) {
 	return redirectTo(at("people")), v.api.RemoveGrant(v.ctx(), v.r.PathValue("grant"), api.IfMatch(form.Get("etag")))
 }
+
+// grantees formats the entries of a grant, which has none after its last user was removed.
+func (v *request) grantees(to []string) string { return cmp.Or(strings.Join(to, ", "), v.T("nobody")) }

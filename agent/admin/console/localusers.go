@@ -27,10 +27,16 @@ func (v *request) localUsers(providers []api.Provider) (table, error) {
 		t.Note = v.T("they cannot sign in until a provider for local users is in use")
 	}
 	for _, u := range all.Items {
+		state, toggle := "", button{Name: v.T("Disable"), Href: at("users", u.Name, "disable"), Needs: "admin", Class: "quiet"}
+		if u.Disabled {
+			state, toggle.Name, toggle.Href = v.T("disabled"), v.T("Enable"), at("users", u.Name, "enable")
+		}
+
 		t.Rows = append(t.Rows, row{
-			Name: u.Name, Cells: []cell{{Text: strings.Join(u.Groups, ", ")}, {Text: v.Who(u.By), More: v.When(u.At)}},
+			Name: u.Name, More: state, Cells: []cell{{Text: strings.Join(u.Groups, ", ")}, {Text: v.Who(u.By), More: v.When(u.At)}},
 			Buttons: v.buttons(
 				button{Name: v.T("Edit"), Href: at("users", u.Name, "edit"), Needs: "admin", Class: "quiet"},
+				toggle,
 				button{Name: v.T("Remove"), Href: at("users", u.Name, "remove"), Needs: "admin", Class: "quiet"},
 			),
 		})
@@ -105,22 +111,66 @@ func putUser(v *request, form url.Values) (*pageModel, error) {
 	return v.warned(v.T("The user %s is saved", u.Name), at("people"), u.Warnings...), nil
 }
 
+func disableUserDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("user")
+	return &dialog{
+		Title:   v.T("Disable the user %s?", name),
+		Text:    []string{v.T("The user is signed out, and cannot sign in. The user's own tokens are suspended. Grants and roles stay.")},
+		Command: command("usher", "user", "disable", name), Do: v.T("Disable"), Danger: true, Back: at("people"),
+	}, nil
+}
+
+func enableUserDialog(v *request) (*dialog, error) {
+	name := v.r.PathValue("user")
+	return &dialog{
+		Title: v.T("Enable the user %s?", name), Text: []string{v.T("The user can sign in again, and suspended tokens are valid again.")},
+		Command: command("usher", "user", "enable", name), Do: v.T("Enable"), Back: at("people"),
+	}, nil
+}
+
+// setDisabled returns the action that disables or enables a user.
+func setDisabled(disabled bool) func(*request, url.Values) (*pageModel, error) {
+	return func(v *request, _ url.Values) (*pageModel, error) {
+		u, err := v.api.User(v.ctx(), v.r.PathValue("user"))
+		if err != nil {
+			return nil, err
+		}
+		u, err = v.api.PutUser(v.ctx(), u.Name, api.UserChange{Groups: u.Groups, Disabled: &disabled}, api.IfMatch(u.Etag))
+		return v.userChanged(v.T("The user %s is saved", u.Name), u), err
+	}
+}
+
+// userChanged returns a page with what the API says about the change of a user, or the list of users if it says nothing.
+func (v *request) userChanged(title string, u api.User) *pageModel {
+	if notes := slices.Concat(u.Effects, u.Warnings); len(notes) > 0 {
+		return v.warned(title, at("people"), notes...)
+	}
+	return redirectTo(at("people"))
+}
+
 func removeUserDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("user")
-	text := []string{v.T("The user is signed out, and can no longer sign in.")}
-	u, err := v.api.User(v.ctx(), name)
-	if len(u.NamedIn) > 0 {
-		text = append(text, v.T("A new user of this name gets its access, unless you edit: %s", strings.Join(u.NamedIn, ", ")))
-	}
-	text = append(text, v.remainingTokens(u.Name)...)
+	_, err := v.api.User(v.ctx(), name)
 	return &dialog{
-		Title: v.T("Remove the user %s?", name), Text: text,
+		Title: v.T("Remove the user %s?", name),
+		Text: []string{
+			v.T("The user is signed out, and can no longer sign in."),
+			v.T("While local users can sign in, the name is dropped from grants and roles, and the tokens that are named after the user " +
+				"and the admin tokens that the user has created are revoked."),
+		},
+		Fields: []field{
+			{Name: "keep-access", Label: v.T("Leave the name in grants and roles"), Kind: "check"},
+			{Name: "revoke-tokens", Label: v.T("Also revoke the other tokens that the user has created"), Kind: "check"},
+		},
 		Command: command("usher", "user", "remove", name), Do: v.T("Remove"), Danger: true, Back: at("people"),
 	}, err
 }
 
-func removeUser(v *request, _ url.Values) (*pageModel, error) {
-	return redirectTo(at("people")), v.api.RemoveUser(v.ctx(), v.r.PathValue("user"))
+func removeUser(v *request, form url.Values) (*pageModel, error) {
+	name := v.r.PathValue("user")
+	how := api.UserRemoval{KeepAccess: form.Get("keep-access") != "", RevokeTokens: form.Get("revoke-tokens") != ""}
+	u, err := v.api.RemoveUserWith(v.ctx(), name, how)
+	return v.userChanged(v.T("The user %s is removed", name), u), err
 }
 
 func localProviderDialog(v *request) (*dialog, error) {

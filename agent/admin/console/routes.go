@@ -89,6 +89,8 @@ func changes() map[string]change {
 		"new-task":                                            {taskDialog, putTask},
 		"new-user":                                            {userDialog, putUser},
 		"users/{user}/edit":                                   {userDialog, putUser},
+		"users/{user}/disable":                                {disableUserDialog, setDisabled(true)},
+		"users/{user}/enable":                                 {enableUserDialog, setDisabled(false)},
 		"users/{user}/remove":                                 {removeUserDialog, removeUser},
 		"new-user-token":                                      {userTokenDialog, newUserToken},
 		"user-tokens/{token}/revoke":                          {revokeUserTokenDialog, revokeUserToken},

@@ -69,6 +69,28 @@ func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
 	if err := c.DecodeLarge(&in, rest.MaxBody); err != nil {
 		return nil, err
 	}
+	remove, err := h.removeFiles(c, f, in)
+	grants := grantsOfApp(f.view, f.name)
+	if in.KeepData || len(grants) == 0 {
+		return remove, err
+	}
+
+	// Grants may be left of an app whose files are gone.
+	if err != nil && c.ProblemOf(err).Code != api.CodeNotFound {
+		return nil, err
+	}
+	return func(report progressFunc) (out api.Published, err error) {
+		if remove != nil {
+			out, err = remove(report)
+		}
+		if err == nil {
+			err = removeGrants(c, f.name, grants, &out)
+		}
+		return out, err
+	}, nil
+}
+
+func (h *handlers) removeFiles(c *rest.Call, f appFolder, in api.AppRemoval) (publication, error) {
 	// Data may be left of an app whose code is gone.
 	if data := folderIn(f.view, h.DataLibrary(c), f.name); !in.KeepData && slices.ContainsFunc(data.rows, isPresent) {
 		if name, path := data.library.Name, f.name+"/*"; name != api.AppDataLibrary && !c.Caller.Scope.IncludesFile(name, path) {

@@ -185,6 +185,9 @@ func (p TokenProof) Check(v fsm.View, text string, now time.Time) (who Caller, w
 	if row == nil || subtle.ConstantTimeCompare(p.Hash[:], row.Hash) != 1 {
 		return Caller{}, InvalidToken
 	}
+	if row.SuspendedWith != 0 && row.Revoked == 0 {
+		return Caller{}, "the token is suspended, because its user was disabled"
+	}
 	if !TokenValid(row, now) {
 		return Caller{}, expiredToken
 	}
@@ -235,9 +238,9 @@ func (k *tokenCache) add(sum [sha256.Size]byte, p TokenProof) {
 	k.proofs[sum] = p
 }
 
-// TokenValid reports whether a token exists, and has neither expired nor been revoked.
+// TokenValid reports whether a token exists, is not suspended, and has neither expired nor been revoked.
 func TokenValid(row *fsm.Token, now time.Time) bool {
-	return row != nil && row.Revoked == 0 && (row.Expires == 0 || fsm.StampOf(now) < row.Expires)
+	return row != nil && row.Revoked == 0 && row.SuspendedWith == 0 && (row.Expires == 0 || fsm.StampOf(now) < row.Expires)
 }
 
 // Unauthenticated returns the problem for missing or invalid credentials (401).

@@ -276,6 +276,13 @@ func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 			return OutOfScope(s, "app "+excerpt.Of(c.App, 64))
 		}
 		return nil
+	case *fsm.RemoveAppGrants:
+		if !s.IncludesApp(c.App) {
+			return OutOfScope(s, "app "+excerpt.Of(c.App, 64))
+		}
+		return nil
+	case *fsm.CloseSession: // The handler has already checked that the session is in scope.
+		return nil
 	case *fsm.PublishFiles:
 		return checkFiles(s, c.Library, v.StagedChanges(c.ID))
 	case *fsm.PublishApps:

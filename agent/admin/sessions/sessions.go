@@ -190,11 +190,13 @@ func (h *handlers) closeSession(c *rest.Call, _ api.Nothing) (api.Nothing, error
 	id := c.Request.PathValue("id")
 	b := c.Backend()
 	v := b.View()
-	if c.Caller.Scope != nil {
-		if _, err := h.sessionIn(c, v, id); err != nil {
-			return api.Nothing{}, err
-		}
+	// Without a scope, the lookup only finds the user for the audit log, so its failure must not keep the session open.
+	s, err := h.sessionIn(c, v, id)
+	if err != nil && c.Caller.Scope != nil {
+		return api.Nothing{}, err
 	}
+
+	c.RestartTimeout()
 	closed := b.CloseSession(id)
 	var mu sync.Mutex
 	var missing []api.Ref
@@ -214,9 +216,31 @@ func (h *handlers) closeSession(c *rest.Call, _ api.Nothing) (api.Nothing, error
 		return api.Nothing{}, noSession(id, missing)
 	}
 	h.sessions.Forget(hasID(id))
-	// Closing a session is not a Raft command and leaves no audit row, so log it.
-	c.Log().Info().Str("actor", c.Caller.Actor("").String()).Str(logs.Session, excerpt.Of(id, 64)).Msg("session closed by request")
+
+	// The log has the actor even if the audit log cannot be written.
+	err = auditClosing(c, v, id, s.User)
+	c.Log().Info().Str("actor", c.Caller.Actor("").String()).Str(logs.Session, excerpt.Of(id, 64)).AnErr("audit_error", err).
+		Msg("session closed by request")
 	return api.Nothing{}, nil
+}
+
+// auditWait limits the wait for a quorum, which closing a session does not need.
+const auditWait = 3 * time.Second
+
+func auditClosing(c *rest.Call, v fsm.View, id, user string) error {
+	if v.FeatureLevel() < fsm.LevelLeavers {
+		return nil
+	}
+	p, err := c.Proposal(&fsm.CloseSession{Session: id[:min(len(id), 16)], User: user})
+	if err != nil {
+		return err
+	}
+
+	c.RestartTimeout() // Nodes that did not respond may have used it up.
+	ctx, cancel := context.WithTimeout(c.ContextWithCredential(), auditWait)
+	defer cancel()
+	_, err = c.AwaitApplied(c.Backend().Apply(ctx, p))
+	return err
 }
 
 func internalCloseSession(c *rest.Call, _ api.Nothing) (api.Nothing, error) {

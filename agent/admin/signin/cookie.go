@@ -81,8 +81,36 @@ func parseTokenCookie(b []byte) *tokenCookie {
 }
 
 // valid reports whether the cookie has neither expired nor been signed out. The token itself is checked separately.
-func (p *tokenCookie) valid(row *fsm.Token, now time.Time) bool {
-	return p.signedOut == row.SignedOut && p.cookieTimes.valid(now)
+func (p *tokenCookie) valid(v fsm.View, now time.Time) bool {
+	return p.signedOut == v.Token(p.ID).SignedOut && p.cookieTimes.valid(now) && !p.identity().hasEnded(v)
+}
+
+func (p *tokenCookie) identity() consoleSignIn {
+	return consoleSignIn{fsm.Actor{Kind: fsm.ActorToken, ID: p.ID}, p.signedIn}
+}
+
+// consoleSignIn identifies a sign-in that was made with a token, or with a link from a socket. Renewing its cookie does not change it.
+type consoleSignIn struct {
+	actor fsm.Actor
+	began time.Time
+}
+
+func (s consoleSignIn) hasEnded(v fsm.View) bool {
+	return v.ConsoleSignInEnded(s.actor.String(), fsm.StampOf(s.began))
+}
+
+// Recheck implements rest.SignIn.
+func (s consoleSignIn) Recheck(_ rest.Caller, v fsm.View, _ time.Time) error {
+	if s.hasEnded(v) {
+		return rest.Unauthenticated(notSignedIn)
+	}
+	return nil
+}
+
+// begin returns the time that identifies a new consoleSignIn. It is up to a microsecond early, so that sign-ins within one tick of the
+// clock differ.
+func (h *Service) begin(now time.Time) time.Time {
+	return now.Add(-time.Duration((h.signIns.Add(1) - 1) % 1000))
 }
 
 // sealTokenCookie encrypts p and returns the cookie's value.
@@ -93,7 +121,7 @@ func (h *Service) sealTokenCookie(p *tokenCookie) (string, error) {
 
 // Recheck implements rest.SignIn. The token must exist in v.
 func (p *tokenCookie) Recheck(_ rest.Caller, v fsm.View, now time.Time) error {
-	if !p.valid(v.Token(p.ID), now) {
+	if !p.valid(v, now) {
 		return rest.Unauthenticated(rest.InvalidToken)
 	}
 	return nil
@@ -112,7 +140,7 @@ func (h *Service) openTokenCookie(v fsm.View, text string, now time.Time) (who r
 	if p == nil {
 		return rest.Caller{}, notSignedIn
 	}
-	if who, why = p.Check(v, text, now); why != "" || !p.valid(v.Token(p.ID), now) {
+	if who, why = p.Check(v, text, now); why != "" || !p.valid(v, now) {
 		return rest.Caller{}, notSignedIn
 	}
 	who.SignIn = p

@@ -155,10 +155,10 @@ func (h *Service) followLink(c *rest.Call, use bool) (api.Whoami, error) {
 // sealCookieFor returns the value of a sign-in cookie that gives a browser the permissions of who.
 func (h *Service) sealCookieFor(v fsm.View, who rest.Caller, now time.Time) (string, error) {
 	if who.Kind == fsm.ActorLocal {
-		return h.sealLocalCookie(who, now)
+		return h.sealLocalCookie(who, h.begin(now))
 	}
 	row, p := v.Token(who.ID), new(tokenCookie)
-	p.signedIn, p.renewed, p.signedOut, p.TokenProof = now, now, row.SignedOut, rest.TokenProof{ID: who.ID, Hash: [32]byte(row.Hash)}
+	p.signedIn, p.renewed, p.signedOut, p.TokenProof = h.begin(now), now, row.SignedOut, rest.TokenProof{ID: who.ID, Hash: [32]byte(row.Hash)}
 	return h.sealTokenCookie(p)
 }
 
@@ -177,7 +177,7 @@ func (h *Service) sealLocalCookie(who rest.Caller, now time.Time) (string, error
 	return localCookiePrefix + base64.RawURLEncoding.EncodeToString(sealed), err
 }
 
-func (h *Service) openLocalCookie(text string, now time.Time) (who rest.Caller, ok bool) {
+func (h *Service) openLocalCookie(v fsm.View, text string, now time.Time) (who rest.Caller, ok bool) {
 	sealed, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil {
 		return rest.Caller{}, false
@@ -192,7 +192,8 @@ func (h *Service) openLocalCookie(text string, now time.Time) (who rest.Caller, 
 	}
 	signedIn := time.Unix(0, int64(binary.BigEndian.Uint64(b))) //nolint:gosec // as sealLocalCookie wrote it
 	role, id, ok := strings.Cut(string(b[8:]), "\x00")
+	s := consoleSignIn{fsm.Actor{Kind: fsm.ActorLocal, ID: id}, signedIn}
 	ok = ok && slices.Contains(fsm.Roles(), fsm.Role(role)) && now.Before(signedIn.Add(CookieLifetime)) &&
-		!now.Before(signedIn.Add(-CookieClockSkew))
-	return rest.Caller{Kind: fsm.ActorLocal, ID: id, Role: fsm.Role(role), Expires: signedIn.Add(CookieLifetime)}, ok
+		!now.Before(signedIn.Add(-CookieClockSkew)) && !s.hasEnded(v)
+	return rest.Caller{Kind: fsm.ActorLocal, ID: id, Role: fsm.Role(role), Expires: signedIn.Add(CookieLifetime), SignIn: s}, ok
 }

@@ -7,6 +7,7 @@ import (
 	"mime"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
@@ -29,7 +30,8 @@ type Deps struct {
 // Service issues and checks sign-ins. It is safe for concurrent use.
 type Service struct {
 	Deps
-	links signInLinks
+	links   signInLinks
+	signIns atomic.Int64 // see begin
 }
 
 // New returns a Service that accepts d.FirstLink.
@@ -76,12 +78,7 @@ func (h *Service) signIn(c *rest.Call, in api.SignIn) (api.Whoami, error) {
 		return api.Whoami{}, c.RejectCredential(why)
 	}
 
-	now := c.Now()
-	row := v.Token(who.ID)
-	p := &tokenCookie{
-		cookieTimes: cookieTimes{now, now}, signedOut: row.SignedOut, TokenProof: rest.TokenProof{ID: who.ID, Hash: [32]byte(row.Hash)},
-	}
-	text, err := h.sealTokenCookie(p)
+	text, err := h.sealCookieFor(v, who, c.Now())
 	if err != nil {
 		return api.Whoami{}, rest.WithRetry(rest.NewProblem(http.StatusServiceUnavailable, api.CodeNoQuorum,
 			"this node has no key for sign-ins yet", "wait until it has connected to the other nodes"))
@@ -95,8 +92,7 @@ func (h *Service) signIn(c *rest.Call, in api.SignIn) (api.Whoami, error) {
 	return out, err
 }
 
-// signOut clears the sign-in cookie. For a user of the identity provider, it also revokes the sign-in, so that copies of the cookie
-// or token stop working.
+// signOut clears the sign-in cookie. It also revokes the sign-in, so that copies of the cookie or of a terminal's token stop working.
 func (h *Service) signOut(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	if c.Origin != rest.OriginTCP {
 		return api.Nothing{}, nil
@@ -118,20 +114,47 @@ func (h *Service) signOut(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	// Ignore why the cookie may be invalid. The sign-in of a user who has lost their role is revoked too, because they may get the
 	// role back.
 	who, _, _ := h.Check(v, text, c.Now())
-	if user, ok := who.SignIn.(*userCookie); ok {
-		return api.Nothing{}, revokeSignIn(c, user.Name, user.id)
+	if sealed, isLocal := strings.CutPrefix(text, localCookiePrefix); isLocal {
+		who, _ = h.openLocalCookie(v, sealed, c.Now())
+	}
+
+	switch s := who.SignIn.(type) {
+	case *userCookie:
+		return api.Nothing{}, revokeSignIn(c, s.Name, s.id)
+	case *tokenCookie:
+		return api.Nothing{}, s.identity().revoke(c, v)
+	case consoleSignIn:
+		return api.Nothing{}, s.revoke(c, v)
 	}
 	return api.Nothing{}, nil
 }
 
-// revokeSignIn revokes one sign-in of a user. This node proposes the command in its own name.
+func (s consoleSignIn) revoke(c *rest.Call, v fsm.View) error {
+	// Until all nodes are upgraded, only the browser's own cookie ends.
+	if v.FeatureLevel() < fsm.LevelLeavers || s.hasEnded(v) {
+		return nil
+	}
+	return proposeSignOut(c, &fsm.EndConsoleSignIn{Node: c.Self(), Actor: s.actor.String(), Began: fsm.StampOf(s.began)})
+}
+
+// revokeSignIn revokes one sign-in of a user.
 func revokeSignIn(c *rest.Call, user string, id uint64) error {
+	return proposeSignOut(c, &fsm.EndPass{Node: c.Self(), User: user, Pass: id})
+}
+
+// proposeSignOut proposes a command in this node's own name.
+func proposeSignOut(c *rest.Call, cmd fsm.Command) error {
 	b := c.Backend()
-	cmd := &fsm.EndPass{Node: b.ID(), User: user, Pass: id}
-	_, err := b.Apply(c.BoundedContext(), fsm.Proposal{
+	_, err := c.AwaitApplied(b.Apply(c.BoundedContext(), fsm.Proposal{
 		Known: b.View().Revision(), Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(b.ID()), Via: b.ID()}, Command: cmd,
-	})
-	return err
+	}))
+	if err == nil {
+		return nil
+	}
+
+	p := *c.ProblemOf(err)
+	p.Detail = "you are signed out here, but a copy of the sign-in may stay valid until it expires: " + p.Detail
+	return &p
 }
 
 // Authenticate implements rest.SignIns.
@@ -145,7 +168,7 @@ func (h *Service) Authenticate(c *rest.Call, v fsm.View) (who rest.Caller, found
 		who, err = h.authenticateCookie(c, v, text)
 		return who, true, err
 	}
-	who, ok := h.openLocalCookie(text, c.Now())
+	who, ok := h.openLocalCookie(v, text, c.Now())
 	if !ok {
 		return rest.Caller{}, true, c.RejectCredential(notSignedIn)
 	}

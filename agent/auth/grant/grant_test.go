@@ -304,7 +304,7 @@ func TestRemovingLocalUserWarnsIfDirectoryUserWouldInheritTheirRights(t *testing
 			Name: "corp", Kind: fsm.ProviderLDAP, Allow: allow,
 			Directory: fsm.Directory{URLs: []string{"ldaps://corp.example"}, Base: "dc=corp"},
 		}},
-		&fsm.PutGrant{Grant: fsm.Grant{Name: "all", Document: "*", To: []string{"user:Night"}}},
+		&fsm.PutGrant{Grant: fsm.Grant{Name: "all", Document: "*", To: []string{"user:night"}}},
 		&fsm.SetSetting{Key: SettingRoles, Value: "user:root=admin,group:guest=viewer"},
 	}
 	for _, name := range []string{"night", "root", "guest"} {

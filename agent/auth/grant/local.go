@@ -12,7 +12,10 @@ import (
 
 // UsesPasswordForm reports whether users sign in with usher's own form. Only then can local users sign in.
 func UsesPasswordForm(v fsm.View) bool {
-	p := v.Provider(fsm.SignInProvider.In(v))
+	return hasPasswordForm(v.Provider(fsm.SignInProvider.In(v)))
+}
+
+func hasPasswordForm(p *fsm.Provider) bool {
 	return p != nil && (p.Kind == fsm.ProviderLocal || p.Kind == fsm.ProviderLDAP)
 }
 
@@ -47,6 +50,49 @@ func LocalUser(v fsm.View, subject string) *fsm.User {
 		return nil
 	}
 	return v.User(name)
+}
+
+// IsDisabled reports whether a name is that of a disabled local user rather than a provider's user.
+func IsDisabled(v fsm.View, name string) bool {
+	u := LocalUser(v, account.LocalPrefix+NamesIn(v, nil).User(name))
+	return u != nil && u.Disabled
+}
+
+// Grantees returns the entries of a grant that name a local user. Where a proxy or a service identifies the users, a name is not a local
+// user's.
+func Grantees(v fsm.View, g *fsm.Grant, user string) []string {
+	v = v.For(v.Application(g.Application))
+	if source := fsm.UserSource.In(v); source != fsm.SourceSignIn && source != fsm.SourceNone {
+		return nil
+	}
+
+	names := NamesIn(v, nil)
+	return slices.DeleteFunc(slices.Clone(g.To), func(to string) bool { return names.Entry(to) != names.Entry(fsm.ToUser+user) })
+}
+
+// RolesByName returns the entries of SettingRoles of the form [PROVIDER/]user:NAME that can give a local user a role.
+func RolesByName(v fsm.View, user string) (entries []string) {
+	all, _ := Operators(fsm.TextKey(fsm.SignInRoles).In(v))
+	for _, o := range all {
+		isByName := !o.IsGroup && !o.IsLocal && NamesIn(v, nil).User(o.Name) == user
+		if isByName && (o.Provider == "" || hasPasswordForm(v.Provider(o.Provider))) {
+			entries = append(entries, o.Text)
+		}
+	}
+	return entries
+}
+
+// NamedIn returns the grants and the setting that give access to a local user by name; see api.User.
+func NamedIn(v fsm.View, user string) (out []string) {
+	for _, g := range v.Grants() {
+		if len(Grantees(v, g, user)) > 0 {
+			out = append(out, "grant "+g.Name)
+		}
+	}
+	if len(RolesByName(v, user)) > 0 {
+		out = append(out, SettingRoles)
+	}
+	return out
 }
 
 // MemberOf returns a function that reports whether a name, normalized with Group, is one of the groups.

@@ -212,6 +212,9 @@ func (h *Holder) User() string { return h.user }
 // Under returns the Holder for the same user in another Set.
 func (h *Holder) Under(s *Set) *Holder { return s.Holder(h.user, h.in) }
 
+// Who formats the entries of a grant for people.
+func Who(to []string) string { return cmp.Or(strings.Join(to, ", "), "nobody") }
+
 // LooksLikeList reports whether a name was probably meant as several. Commas are valid, because distinguished names have them.
 func LooksLikeList(name string) bool {
 	return strings.Contains(name, ",") && !strings.Contains(name, "=")

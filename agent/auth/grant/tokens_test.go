@@ -15,7 +15,7 @@ func TestTokensOfAUserIncludeThoseThatTheirTokensCreated(t *testing.T) {
 	own, ofPrograms := TokensOf("eve", []api.Token{
 		token("grandchild", "ci2", "token:revoked", api.TokenValid, 3), token("revoked", "old", "user:own/eve", api.TokenRevoked, 1),
 		token("child", "ci", "user:corp/eve", api.TokenValid, 2), token("named", "Eve", "local:root", api.TokenValid, 4),
-		token("other", "ci", "user:own/steve", api.TokenValid, 5),
+		token("other", "ci", "user:own/steve", api.TokenValid, 5), token("of-named", "ci3", "token:named", api.TokenSuspended, 6),
 	}, []api.UserToken{
 		{ID: "made", User: "ben", By: "token:child", State: api.TokenValid}, {ID: "as", User: "eve", By: "local:root", State: api.TokenValid},
 		{ID: "unrelated", User: "ben", By: "token:other", State: api.TokenValid},
@@ -27,7 +27,7 @@ func TestTokensOfAUserIncludeThoseThatTheirTokensCreated(t *testing.T) {
 	for _, k := range ofPrograms {
 		got = append(got, k.ID)
 	}
-	if want := []string{"child", "grandchild", "named", "made", "as"}; !slices.Equal(got, want) {
+	if want := []string{"child", "grandchild", "named", "of-named", "made", "as"}; !slices.Equal(got, want) {
 		t.Errorf("TokensOf(eve) = %q, want %q", got, want)
 	}
 }

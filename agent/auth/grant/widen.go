@@ -431,20 +431,6 @@ func liftedRules(before, after fsm.View) []api.Widening {
 	return out
 }
 
-// NamedIn returns the grants and the setting that give access to a user by name; see api.User.
-func NamedIn(v fsm.View, user string) (out []string) {
-	for _, g := range v.Grants() {
-		if slices.ContainsFunc(g.To, func(to string) bool { return strings.EqualFold(to, fsm.ToUser+user) }) {
-			out = append(out, "grant "+g.Name)
-		}
-	}
-	operators, _ := Operators(fsm.TextKey(fsm.SignInRoles).In(v))
-	if slices.ContainsFunc(operators, func(o Operator) bool { return !o.IsGroup && !o.IsLocal && strings.EqualFold(o.Name, user) }) {
-		out = append(out, SettingRoles)
-	}
-	return out
-}
-
 // freedNames finds removed local users whose grants or role would pass to the directory's user of the same name.
 func freedNames(before, after fsm.View) []api.Widening {
 	if p := after.Provider(fsm.SignInProvider.In(after)); p == nil || p.Kind != fsm.ProviderLDAP {

@@ -18,8 +18,29 @@ func germanConsoleUsers() map[string]string {
 		"The name %s refers to the application default, which has no engine. Write it as %s": "" +
 			"Der Name %s gehört zur Anwendung default, die keine Engine hat. Schreiben Sie ihn als %s",
 
-		"anonymous users":                     "anonyme Benutzer",
-		"Limit to apps":                       "Auf Apps beschränken",
+		"anonymous users":                    "anonyme Benutzer",
+		"Limit to apps":                      "Auf Apps beschränken",
+		"Remove grants of an app":            "Berechtigungen einer App entfernen",
+		"nobody":                             "niemand",
+		"disabled":                           "gesperrt",
+		"Disable":                            "Sperren",
+		"Enable":                             "Entsperren",
+		"Disable the user %s?":               "Den Benutzer %s sperren?",
+		"Enable the user %s?":                "Den Benutzer %s entsperren?",
+		"The user %s is removed":             "Der Benutzer %s ist entfernt",
+		"Leave the name in grants and roles": "Den Namen in Berechtigungen und Rollen belassen",
+
+		"Also revoke the other tokens that the user has created": "Auch die übrigen Tokens widerrufen, die der Benutzer erstellt hat",
+		"One per line. If you leave this empty, a local user's groups apply.": "Eine pro Zeile. Ohne Angabe gelten die Gruppen eines lokalen " +
+			"Benutzers.",
+		"The user can sign in again, and suspended tokens are valid again.": "Der Benutzer kann sich wieder anmelden, und ausgesetzte " +
+			"Tokens gelten wieder.",
+		"The user is signed out, and cannot sign in. The user's own tokens are suspended. Grants and roles stay.": "Der Benutzer wird " +
+			"abgemeldet und kann sich nicht anmelden. Seine eigenen Tokens werden ausgesetzt. Berechtigungen und Rollen bleiben.",
+		"While local users can sign in, the name is dropped from grants and roles, and the tokens that are named after the user " +
+			"and the admin tokens that the user has created are revoked.": "Solange sich lokale Benutzer anmelden können, wird der Name aus " +
+			"Berechtigungen und Rollen entfernt. Tokens mit seinem Namen und von ihm erstellte Admin-Tokens werden dann widerrufen.",
+
 		"The user %s is saved":                "Der Benutzer %s ist gespeichert",
 		"none: opens applications only":       "keine: öffnet nur Anwendungen",
 		"author: deploys apps, manages files": "author: stellt Apps bereit, verwaltet Dateien",
@@ -393,7 +414,6 @@ func germanConsoleUsers() map[string]string {
 		"Require sign-in with %s?": "Anmeldung mit %s verlangen?",
 		"Source of users":          "Quelle der Benutzer",
 		"The provider is tested first. If no one could sign in, nothing is changed.": "Der Anbieter wird zuerst getestet. Falls sich niemand anmelden könnte, wird nichts geändert.",
-		"A new user of this name gets its access, unless you edit: %s":               "Ein neuer Benutzer dieses Namens erbt den Zugriff, außer Sie ändern: %s",
 		"The user is signed out, and can no longer sign in.":                         "Der Benutzer wird abgemeldet und kann sich nicht mehr anmelden.",
 		"Use for sign-in": "Zur Anmeldung verwenden",
 		"Users are authenticated by an identity provider or an upstream proxy, or are anonymous.": "Benutzer werden von einem Identitätsanbieter oder einem vorgelagerten Proxy authentifiziert oder sind anonym.",

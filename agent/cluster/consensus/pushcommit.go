@@ -75,6 +75,7 @@ func isUrgent(cmd fsm.Command) bool {
 		*fsm.SignOutUser, *fsm.EndPass, *fsm.LogOut, *fsm.CreateUserToken, *fsm.RevokeUserToken, *fsm.ChangePassword,
 		*fsm.PutProvider, *fsm.UnsetSetting, *fsm.ImportSettings,
 		*fsm.PutGrant, *fsm.RemoveGrant, *fsm.PutUser, *fsm.RemoveUser, *fsm.RemoveProvider, *fsm.CommitTransaction,
+		*fsm.RemoveAppGrants, *fsm.EndConsoleSignIn,
 		*fsm.StageFiles, *fsm.PublishFiles, *fsm.PublishApps, *fsm.PublishFound, *fsm.PublishRun, *fsm.PublishOpen, *fsm.HandOverHome:
 		return true
 	case *fsm.SetSetting:

@@ -62,7 +62,7 @@ providers:
     secret: ${secret:provider/directory}
     keytab: ${secret:keytab/directory}
 users:
-  ada: {groups: staff, password: "${secret:user/ada}"}
+  ada: {groups: staff, password: "${secret:user/ada}", disabled: true}
 rules:
   batch: {action: run, resource: "*", condition: "true", priority: 5, comment: "a: b"}
   first: {resource: "*", condition: "true", priority: 0}

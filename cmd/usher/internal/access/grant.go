@@ -201,7 +201,7 @@ func grantList(c *command.Call) error {
 			if grant.OpensOtherPaths(g.GrantSpec) {
 				what += " and unnamed addresses"
 			}
-			return []string{g.Name, g.Application, what, strings.Join(g.To, ", ")}
+			return []string{g.Name, g.Application, what, grant.Who(g.To)}
 		})
 }
 
@@ -229,7 +229,7 @@ func grantPrint(c *command.Call, g api.Grant) error {
 			"document", g.Document,
 			"path", g.Path,
 			"reach", g.Reach,
-			"to", strings.Join(g.To, ", "),
+			"to", grant.Who(g.To),
 			"changed", c.RelativeTime(g.At)+" by "+g.By,
 		)
 		o.Warnings(g.Warnings)
@@ -242,7 +242,7 @@ func grantRemove(c *command.Call) error {
 		return err
 	}
 	c.Announce(g.Ends)
-	if err := c.Confirm("remove grant %s (%s to %s)", g.Name, cmp.Or(g.Document, g.Path), strings.Join(g.To, ", ")); err != nil {
+	if err := c.Confirm("remove grant %s (%s to %s)", g.Name, cmp.Or(g.Document, g.Path), grant.Who(g.To)); err != nil {
 		return err
 	}
 	if err := grants(c).Delete(g.Name, g.Etag, g); err != nil {

@@ -45,8 +45,24 @@ func userCommand(p *command.Program) *cli.Command {
 			},
 			{Name: "list", Usage: "list the local users", Action: p.Action(command.Exactly(0), userList)},
 			{
-				Name: "remove", Usage: "remove a local user", ArgsUsage: "USER", Description: "The user is signed out everywhere.",
-				Flags: []cli.Flag{command.YesFlag()}, Action: p.Action(command.Exactly(1), userRemove),
+				Name: "disable", Usage: "keep a local user out, without removing anything", ArgsUsage: "USER",
+				Description: "The user is signed out everywhere. The tokens that a removal would revoke are suspended.",
+				Action:      p.Action(command.Exactly(1), func(c *command.Call) error { return userDisable(c, true) }),
+			},
+			{
+				Name: "enable", Usage: "let a disabled local user sign in again", ArgsUsage: "USER",
+				Description: "The user's suspended tokens are valid again.",
+				Action:      p.Action(command.Exactly(1), func(c *command.Call) error { return userDisable(c, false) }),
+			},
+			{
+				Name: "remove", Usage: "remove a local user, with their access and their tokens", ArgsUsage: "USER",
+				Description: "The user is signed out everywhere. While local users can sign in, the name is dropped from grants and roles. " +
+					"The tokens that are named after the user and the admin tokens that the user has created are revoked, except yours.",
+				Flags: []cli.Flag{
+					command.BoolFlag("keep-access", "leave the name in grants and roles, for the next user who has it"),
+					command.BoolFlag("revoke-tokens", "also revoke the other tokens that the user has created"), command.YesFlag(),
+				},
+				Action: p.Action(command.Exactly(1), userRemove),
 			},
 			{
 				Name: "sign-out", Usage: "sign a user out everywhere", ArgsUsage: "USER",
@@ -93,7 +109,11 @@ func readPassword(c *command.Call) (string, error) {
 }
 
 func userGroups(c *command.Call) []string {
-	var groups []string
+	if !c.CLI.IsSet("group") {
+		return nil
+	}
+
+	groups := []string{} // Unlike nil, this gives a user token no groups.
 	for _, g := range c.CLI.StringSlice("group") {
 		if grant.LooksLikeList(g) {
 			c.Warn("%q is one group, not a list: for several, repeat --group", g)
@@ -160,6 +180,10 @@ func userPassword(c *command.Call) error {
 	return userChange(c, func(u *api.UserChange) (err error) { u.Password, err = newPassword(c); return err })
 }
 
+func userDisable(c *command.Call, disabled bool) error {
+	return userChange(c, func(u *api.UserChange) error { u.Disabled = &disabled; return nil })
+}
+
 func userChange(c *command.Call, change func(*api.UserChange) error) error {
 	u, err := localUser(c)
 	if err != nil {
@@ -187,14 +211,29 @@ func userPrint(c *command.Call, u api.User) error {
 		c.Warn("%s has the role %s, because %s also has the entry %s", u.Name, u.Role, grant.SettingRoles, u.Rule)
 	}
 	return c.Print(u, func(o *output.Printer) {
-		o.Facts("user", u.Name, "groups", strings.Join(u.Groups, ", "), "role", u.Role, "changed", c.RelativeTime(u.At)+" by "+u.By)
+		o.Facts("user", u.Name, "groups", strings.Join(u.Groups, ", "), "role", u.Role, "state", userState(u),
+			"changed", c.RelativeTime(u.At)+" by "+u.By)
+		printEffects(o, u)
 		o.Warnings(u.Warnings)
 	})
 }
 
+func userState(u api.User) string {
+	if u.Disabled {
+		return "disabled"
+	}
+	return "enabled"
+}
+
+func printEffects(o *output.Printer, u api.User) {
+	for _, effect := range u.Effects {
+		o.Line("%s", effect)
+	}
+}
+
 func userList(c *command.Call) error {
-	return command.PrintList(c, c.API.Users, []string{"USER", "GROUPS", "ROLE", "CHANGED"}, func(u api.User) []string {
-		return []string{u.Name, strings.Join(u.Groups, ", "), u.Role, c.RelativeTime(u.At) + " by " + u.By}
+	return command.PrintList(c, c.API.Users, []string{"USER", "GROUPS", "ROLE", "STATE", "CHANGED"}, func(u api.User) []string {
+		return []string{u.Name, strings.Join(u.Groups, ", "), u.Role, userState(u), c.RelativeTime(u.At) + " by " + u.By}
 	})
 }
 
@@ -207,19 +246,22 @@ func userRemove(c *command.Call) error {
 	if err := c.Confirm("remove user %s and sign them out (their unsaved work will be lost)", u.Name); err != nil {
 		return err
 	}
-	_, err = command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
-		return struct{}{}, c.API.RemoveUser(ctx, u.Name, api.IfMatch(u.Etag), widen)
+
+	how := api.UserRemoval{KeepAccess: c.CLI.Bool("keep-access"), RevokeTokens: c.CLI.Bool("revoke-tokens")}
+	done, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.User, error) {
+		return c.API.RemoveUserWith(ctx, u.Name, how, api.IfMatch(u.Etag), widen)
 	})
 	if err != nil {
 		return err
 	}
-	if len(u.NamedIn) > 0 {
-		c.Warn("a new user named %s would get access through %s; remove the name with usher grant set, grant remove or setting set",
-			u.Name, strings.Join(u.NamedIn, ", "))
-	}
-	warnOfTokens(c, u.Name)
+
+	u.Effects, u.Warnings = done.Effects, done.Warnings // An agent of 0.10.0 returns no user.
 	warnOfSeats(c, u.Name)
-	return c.Print(u, func(o *output.Printer) { o.Line("user %s is removed", u.Name) })
+	return c.Print(u, func(o *output.Printer) {
+		o.Line("user %s is removed", u.Name)
+		printEffects(o, u)
+		o.Warnings(u.Warnings)
+	})
 }
 
 // warnOfTokens lists the tokens that a user who was removed or signed out may still hold.
@@ -269,8 +311,8 @@ func userSignOut(c *command.Call) error {
 }
 
 const aboutUserTokens = "If users must sign in, a program can send this token as Authorization: Bearer to act as USER in one application. " +
-	"The identity provider is not consulted: the token has the groups that you specify until it expires or you revoke " +
-	"it. For example:\n" +
+	"The identity provider is not consulted: the token has the groups that you specify, or else those that a local user has now, until it " +
+	"expires or you revoke it. For example:\n" +
 	"  usher user-token create ada@corp.example --application wiki --group finance --note 'nightly export' --ttl 30d"
 
 func userTokenCommand(p *command.Program) *cli.Command {
@@ -282,7 +324,7 @@ func userTokenCommand(p *command.Program) *cli.Command {
 				ArgsUsage: "USER", Description: aboutUserTokens,
 				Flags: []cli.Flag{
 					command.WithDefault(command.StringFlag("application", "NAME", "application for which the token is valid"), "default"),
-					command.RepeatedFlag("group", "NAME", "group that the token belongs to, for grants"),
+					command.RepeatedFlag("group", "NAME", "group that the token belongs to, for grants; '' for none (default: a local user's groups)"),
 					command.StringFlag("note", "TEXT", "what the token is for"),
 					command.WithDefault(command.StringFlag("ttl", "DURATION",
 						"time until the token expires, such as 12h or 30d, at most 365d"), "90d"),

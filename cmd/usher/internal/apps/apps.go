@@ -59,9 +59,9 @@ func Command(p *command.Program) *cli.Command {
 				Action: p.Action(command.Exactly(1), rollback),
 			},
 			{
-				Name: "remove", Usage: "delete an app, its data and its secrets", ArgsUsage: "APP",
+				Name: "remove", Usage: "delete an app, its data, its secrets and its grants", ArgsUsage: "APP",
 				Description: "The libraries keep the past versions of the deleted files for a while; see usher file history.",
-				Flags:       []cli.Flag{command.BoolFlag("keep-data", "leave the app's folder in app-data"), command.YesFlag()},
+				Flags:       []cli.Flag{command.BoolFlag("keep-data", "leave the app's folder in app-data, and its grants"), command.YesFlag()},
 				Action:      p.Action(command.Exactly(1), remove),
 			},
 		},

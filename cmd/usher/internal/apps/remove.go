@@ -14,10 +14,10 @@ import (
 func remove(c *command.Call) error {
 	name, spec := c.Arg(0), api.AppRemoval{KeepData: c.CLI.Bool("keep-data")}
 	a, err := command.InvokeWith(c, c.API.App, name)
-	question := "remove app %s, with its data and its secrets"
+	question := "remove app %s, with its data, its secrets and its grants"
 	switch {
 	case command.IsCode(err, api.CodeNotFound) && !spec.KeepData:
-		question = "there is no app %s. Delete any data, secrets and own host that are left of it"
+		question = "there is no app %s. Delete any data, secrets, grants and own host that are left of it"
 	case err != nil:
 		return err
 	case spec.KeepData:
@@ -38,6 +38,9 @@ func remove(c *command.Call) error {
 	if err != nil && (a.Name != "" || !command.IsCode(err, api.CodeNotFound)) {
 		return err
 	}
+	if done.Warning != "" {
+		warn(c, done.Warning)
+	}
 	missing := err != nil
 	switch err := removeSettings(c, name, a); {
 	case command.IsCode(err, api.CodeDenied) && missing:
@@ -53,7 +56,10 @@ func remove(c *command.Call) error {
 		if a.Refresh != nil {
 			o.Line("task %s is removed", a.Refresh.Task)
 		}
-		o.Line("app %s is removed; grants and tasks that name it stay", name)
+		for _, grant := range done.Grants {
+			o.Line("grant %s is removed", grant)
+		}
+		o.Line("app %s is removed; tasks that name it stay", name)
 	})
 }
 

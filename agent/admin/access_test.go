@@ -349,7 +349,7 @@ func testRestrictedApplicationWithoutGrantsCausesAWarning(t *testing.T) {
 	if a, err := c.Application(ctx, "bi"); err != nil || len(a.HostProblems) != 0 || len(warned()) != 0 {
 		t.Errorf("with a grant, bi has the problems %v, and Warnings names %v, %v; want none", a.HostProblems, warned(), err)
 	}
-	grant("default")
+	r.tr.Must(t, &fsm.PutGrant{Grant: fsm.Grant{Name: "default", Document: "*", To: []string{"user:ada"}}}) // The API would refuse it.
 	if s, err := c.SetSetting(ctx, "sign_in.access", "granted"); err != nil || len(s.Warnings) != 0 {
 		t.Errorf("with a grant, SetSetting(sign_in.access) warns %v, %v; want no warning", s.Warnings, err)
 	}

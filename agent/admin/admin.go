@@ -251,6 +251,7 @@ func New(cfg Config) *Server {
 		ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
 		AppData: cfg.AppData, PageLife: cfg.PageLife,
 	}
+	accessDeps.Documents = sessionDeps.DocumentKeys
 	removals := removal.Checker{Overview: summary, Files: cfg.Files, TaskRules: cfg.TaskRules, UsableRules: cfg.UsableRules}
 	routes := slices.Concat(
 		summary.Routes(),
@@ -281,7 +282,7 @@ func New(cfg Config) *Server {
 	server := rest.New(rest.Config{
 		Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics,
 		Console: cfg.Console, Endings: sessionDeps.Endings, Removal: removals.Check, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
-		Opened: cfg.Opened,
+		Opened: cfg.Opened, TLSPort: cfg.TLSPort,
 	}, routes)
 	courier := sessions.Courier{
 		Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Notices: cfg.Notices, Now: cfg.Now, Log: cfg.Log,

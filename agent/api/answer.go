@@ -11,6 +11,8 @@ type Meta struct {
 	Stale bool `json:"stale,omitempty"`
 	// Age is the maximum age of a stale response.
 	Age Duration `json:"age,omitzero"`
+	// Cautions is set in the response to a change that has any. It is a pointer so that responses can be compared with ==.
+	Cautions *[]Caution `json:"cautions,omitempty"`
 }
 
 // AtRevision returns m.Revision, so that Watch can read the revision of any type of response.

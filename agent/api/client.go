@@ -53,6 +53,8 @@ type ClientConfig struct {
 	UserAgent string
 	// Announce, if set, is called with a warning before a change that ends open pages is made; see HeaderAnnounce.
 	Announce func(warning string)
+	// Warn, if set, is called with each of Meta.Cautions after a change or a preview.
+	Warn func(Caution)
 }
 
 // Client calls the admin API. It is safe for concurrent use. Errors are a
@@ -64,7 +66,9 @@ type Client struct {
 	agent string
 	http  *http.Client
 
-	announce *func(string) // a pointer, so that clients stay comparable
+	// These are pointers, so that clients stay comparable.
+	announce *func(string)
+	warn     *func(Caution)
 }
 
 // NewClient validates the address and returns a client. It does not connect until the first call.
@@ -80,6 +84,9 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	}}
 	if cfg.Announce != nil {
 		c.announce = &cfg.Announce
+	}
+	if cfg.Warn != nil {
+		c.warn = &cfg.Warn
 	}
 	if c.agent == "" {
 		c.agent = "usher"
@@ -221,9 +228,13 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 }
 
 func (c *Client) decode(resp *http.Response, out Answer) error {
-	if out == nil {
+	if out == nil && c.warn == nil {
 		return nil
 	}
+	if out == nil {
+		out = &Nothing{}
+	}
+
 	if err := json.NewDecoder(io.LimitReader(resp.Body, MaxAnswer)).Decode(out); err != nil {
 		return fmt.Errorf("%w at %s: cannot decode what was received: %w", ErrUnreachable, c.where, err)
 	}
@@ -232,6 +243,12 @@ func (c *Client) decode(resp *http.Response, out Answer) error {
 	if resp.Header.Get(HeaderStale) == "true" {
 		m.Stale = true
 		m.Age = Duration(time.Duration(headerNumber(resp.Header, HeaderAge)) * time.Second)
+	}
+
+	if c.warn != nil && m.Cautions != nil {
+		for _, caution := range *m.Cautions {
+			(*c.warn)(caution)
+		}
 	}
 	return nil
 }

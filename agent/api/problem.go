@@ -15,6 +15,8 @@ type Problem struct {
 
 	// Widens is set with CodeWidensAccess. It is a pointer so that problems can be compared with ==.
 	Widens *[]Widening `json:"widens,omitempty"`
+	// Cautions is set with CodeNeedsConsent, and with CodeWidensAccess if the change has any.
+	Cautions *[]Caution `json:"cautions,omitempty"`
 
 	Revision   uint64 `json:"-"` // X-Usher-Index
 	RetryAfter int    `json:"-"` // in seconds; 0 if the response has no Retry-After header

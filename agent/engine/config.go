@@ -327,6 +327,20 @@ func ParseURL(s string) (*url.URL, error) {
 	return checkURL(u)
 }
 
+// ServerOf returns the host and the port of an engine's URL, with one spelling for this machine. It returns "" if the URL is invalid.
+func ServerOf(text string) string {
+	u, err := ParseURL(text)
+	if err != nil {
+		return ""
+	}
+
+	host := strings.ToLower(u.Hostname())
+	if host == "127.0.0.1" || host == "::1" {
+		host = "localhost"
+	}
+	return net.JoinHostPort(host, u.Port())
+}
+
 // SameURL reports whether two texts are valid spellings of one engine URL.
 func SameURL(a, b string) bool {
 	x, errA := ParseURL(a)

@@ -18,9 +18,12 @@ func SignInLacksHTTPS(v fsm.View, a *fsm.Application) bool {
 	return a != nil || !slices.Contains(v.HTTPSHosts(), s.Host())
 }
 
-// ServesSignInHost reports whether the ports for door.https serve the host at which an application's users sign in.
+// ServesSignInHost reports whether the ports for door.https serve the host at which an application's users sign in, or did so until the
+// application that has this host was removed and added again.
 func ServesSignInHost(v fsm.View, a *fsm.Application) bool {
-	return slices.Contains(v.HTTPSHosts(), signInOf(v.For(a), a).Host())
+	host := signInOf(v.For(a), a).Host()
+	wasServed := a != nil && slices.Contains(a.HostNames(), host) && v.HasCertificate(host, fsm.StampOf(v.At()))
+	return wasServed || slices.Contains(v.HTTPSHosts(), host)
 }
 
 // UnservedSignInHost returns a host at which users must sign in although the ports for door.https do not serve it, or "".

@@ -213,33 +213,6 @@ func TestGrantWithoutDocumentCoversTheWholeApplication(t *testing.T) {
 	}
 }
 
-// An application's first grant asks for confirmation, and lists the documents that become inaccessible.
-func TestFirstGrantAsksForConfirmation(t *testing.T) {
-	for _, c := range []struct {
-		source, in string
-		flags      []string
-		code       int
-		asks       string // the expected question, or "" for none
-	}{
-		{"sign-in", "n\n", nil, command.ExitFailed, "except group:a, who can also open every address that names no document. Until you add more grants, no one " +
-			"can open the documents sales."},
-		{"sign-in", "y\n", nil, command.ExitDone, "first grant of application default"},
-		{"sign-in", "", []string{"--yes"}, command.ExitDone, ""},
-		{"none", "n\n", nil, command.ExitFailed, "locks everyone out"},
-	} {
-		f, server := newFixture(t), newFakeAPI(t)
-		server.fill()
-		server.on("GET /v1/grants", api.List[api.Grant]{})
-		server.on("GET /v1/settings/user.source", api.Setting{Value: c.source})
-		f.Terminal.In, f.Stdin, f.Vars["USHER_ADDRESS"] = true, strings.NewReader(c.in), server.URL
-		code, _, err := f.Do(append([]string{"grant", "add", "--document", "Finance*", "--to", "group:a"}, c.flags...)...)
-		put := strings.Contains(server.requests(), http.MethodPut)
-		if code != c.code || put != (code == command.ExitDone) || !strings.Contains(err, c.asks) || (c.asks == "") != (err == "") {
-			t.Errorf("grant add %v, typing %q: exit %d, stored: %v, %s; want exit %d and %q", c.flags, c.in, code, put, err, c.code, c.asks)
-		}
-	}
-}
-
 type brokenPipe struct{}
 
 func (brokenPipe) Write([]byte) (int, error) {
@@ -262,35 +235,6 @@ func TestTokenThatCannotBeShownIsRevoked(t *testing.T) {
 		if code != command.ExitFailed || !strings.Contains(received, tt.revoke) || !strings.Contains(err, tt.says) {
 			t.Errorf("%s: exit %d, %s%s; want a failure with %q and %s", tt.command, code, err, received, tt.says, tt.revoke)
 		}
-	}
-}
-
-// TestRemovingAnApplicationWarnsOfItsCatalogueEntries checks that the warning names only entries that would become visible, and precedes
-// the question.
-func TestRemovingAnApplicationWarnsOfItsCatalogueEntries(t *testing.T) {
-	for _, c := range []struct {
-		document      string
-		hidden, warns bool
-	}{{"grafana:wages", false, true}, {"grafana:wages", true, false}, {"grafana:", false, false}, {"grafana2:wages", false, false}} {
-		f, server := newFixture(t), newFakeAPI(t)
-		server.fill()
-		entry := api.CatalogueEntry{Document: c.document, CatalogueSpec: api.CatalogueSpec{Hidden: c.hidden}}
-		server.on("GET /v1/catalogue", api.List[api.CatalogueEntry]{Items: []api.CatalogueEntry{entry}})
-		f.Vars["USHER_ADDRESS"], f.Terminal.In, f.Stdin = server.URL, true, strings.NewReader("n\n")
-		code, _, stderr := f.Do("application", "remove", "grafana")
-		if code == command.ExitDone || strings.Contains(stderr, "such as "+c.document) != c.warns {
-			t.Errorf("application remove with %+v: exit %d, %s; want a failure, and a warning: %v", c, code, stderr, c.warns)
-		}
-	}
-}
-
-func TestRemovingAnApplicationWarnsIfTheCatalogueIsUnreadable(t *testing.T) {
-	f, server := newFixture(t), newFakeAPI(t)
-	server.fill()
-	server.on("GET /v1/catalogue", refused(403, api.CodeDenied, "no catalog", ""))
-	f.Vars["USHER_ADDRESS"], f.Terminal.In, f.Stdin = server.URL, true, strings.NewReader("n\n")
-	if _, _, stderr := f.Do("application", "remove", "grafana"); !strings.Contains(stderr, "cannot check") {
-		t.Errorf("application remove printed %q, want a warning", stderr)
 	}
 }
 

@@ -79,30 +79,3 @@ func TestApplicationListShowsApplicationsThatCannotServe(t *testing.T) {
 		t.Errorf("application list prints\n%s\nwant the rows %q", out, want)
 	}
 }
-
-func TestApplicationSetNamesTheSessionsOfRemovedEngines(t *testing.T) {
-	const url, warning = "http://127.0.0.1:3000", "removes engines with "
-	for flags, want := range map[string]string{
-		"--engine http://127.0.0.1:3001": warning + "5 sessions",
-		"--node bi-1":                    warning + "3 sessions",
-		"--tag big":                      warning + "2 sessions",
-		"--engine http://127.0.0.1:3001 --engine " + url: "",
-	} {
-		f, server := newFixture(t), newFakeAPI(t)
-		wiki := api.Application{Name: "wiki", ApplicationSpec: api.ApplicationSpec{Hosts: []string{"wiki.example"}, EngineURLs: []string{url}}}
-		server.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.FeatureLevel})
-		server.on("GET /v1/applications/wiki", wiki)
-		server.on("PUT /v1/applications/wiki", wiki)
-		server.on("GET /v1/nodes", api.List[api.Node]{Items: []api.Node{{ID: id1, Name: "bi-1"}, {ID: id2, Name: "bi-2", Tags: []string{"big"}}}})
-		server.on("GET /v1/engines", api.List[api.Engine]{Items: []api.Engine{
-			{Node: ref(id1, "bi-1"), Origin: api.OriginCluster, URL: url, Sessions: 2},
-			{Node: ref(id2, "bi-2"), Origin: api.OriginCluster, URL: url, Sessions: 3},
-			{Node: ref(id2, "bi-2"), Origin: api.OriginFile, URL: url, Sessions: 7},
-		}})
-		f.Vars["USHER_ADDRESS"] = server.URL
-		code, _, errs := f.Do(strings.Fields("application set wiki " + flags)...)
-		if code != 0 || !strings.Contains(errs, want) || want == "" && strings.Contains(errs, warning) {
-			t.Errorf("%s: exit %d with %q, want 0 with %q", flags, code, errs, want)
-		}
-	}
-}

@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/cmd/usher/internal/machine"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -868,7 +869,8 @@ func (a *fakeAPI) fillTokens() {
 		URL: "http://127.0.0.1:14748/console/link/abc", Expires: commandtest.Now().Add(2 * time.Minute),
 	})
 	a.on("GET /v1/whoami", api.Whoami{
-		Kind: "token", ID: limited.ID, Name: limited.Name, Role: limited.Role, Documents: limited.Documents,
+		AgentLevel: fsm.FeatureLevel,
+		Kind:       "token", ID: limited.ID, Name: limited.Name, Role: limited.Role, Documents: limited.Documents,
 		Tags: limited.Tags, Tasks: []string{"load*"}, Expires: limited.Expires, Node: ref(id1, "bi-1"),
 	})
 	a.on("POST /v1/tokens/tttttttt/rotate", api.NewToken{Token: limited, Secret: "usht_secret"})

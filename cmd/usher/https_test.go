@@ -58,36 +58,6 @@ func TestHTTPSFlagAsksAboutTermsOnceAndAwaitsTheCertificate(t *testing.T) {
 	}
 }
 
-func TestEndingHTTPSAsksIfUsersSignIn(t *testing.T) {
-	for _, tt := range []struct {
-		cluster, own, flag string
-		stored             bool
-	}{
-		{"none", "", "", true},
-		{"sign-in", "", "", false},
-		{"none", "sign-in", "", false},
-		{"sign-in", "none", "", true},
-		{"sign-in", "", "--yes", true},
-	} {
-		wiki := api.Application{Name: "wiki", ApplicationSpec: api.ApplicationSpec{
-			Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}, Settings: map[string]string{"door.https": "true", "user.source": tt.own},
-		}}
-		for _, off := range []string{"--https=false", "--unset door.https", "--setting door.https=false"} {
-			f, server := newFixture(t), newFakeAPI(t)
-			server.fill()
-			server.on("GET /v1/applications/wiki", wiki)
-			server.on("PUT /v1/applications/wiki", wiki)
-			server.on("GET /v1/settings/export", api.Settings{Settings: map[string]string{"user.source": tt.cluster}})
-			f.Vars["USHER_ADDRESS"] = server.URL
-			_, _, said := f.Do(strings.Fields("application set wiki " + off + " " + tt.flag)...)
-			stored := strings.Contains(server.requests(), "PUT /v1/applications/wiki")
-			if stored != tt.stored || strings.Contains(said, "users out") == stored {
-				t.Errorf("%s with %+v: stored: %v, %s; want stored: %v, or else a question", off, tt, stored, said, tt.stored)
-			}
-		}
-	}
-}
-
 func TestHTTPSFlagUsesAPrivateCAForPrivateNames(t *testing.T) {
 	const (
 		add, convert = "application add wiki --engines wiki --https --host ", "application set wiki --https"

@@ -115,17 +115,3 @@ func TestMovingTheConsoleFromALaptopSaysToLogInAgain(t *testing.T) {
 		t.Errorf("console --host: exit %d, %s%s; want the advice to log in at the new host", code, out, said)
 	}
 }
-
-func TestAddingAHostOutsideThePrivateCAsWarnsOfAnotherRoot(t *testing.T) {
-	f, fake := newFixture(t), newFakeAPI(t)
-	wiki := api.Application{Name: "wiki", ApplicationSpec: api.ApplicationSpec{Settings: map[string]string{"door.https": "true"}}}
-	fake.on("GET /v1/applications/wiki", wiki)
-	fake.on("PUT /v1/applications/wiki", wiki)
-	fake.on("GET /v1/certificates", api.List[api.DoorCertificate]{Items: []api.DoorCertificate{
-		{Name: "root:corp.internal", Source: api.CertificateIsRoot, Hosts: []string{"corp.internal"}},
-	}})
-	_, _, said := f.Do("application", "set", "wiki", "--host", "wiki.corp.internal", "--host", "wiki.lan", "--address", fake.URL)
-	if !strings.Contains(said, "no private CA covers wiki.lan,") || strings.Contains(said, "covers wiki.corp.internal") {
-		t.Errorf("application set says %q, want a warning about wiki.lan alone", said)
-	}
-}

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -29,8 +30,9 @@ import (
 // starts with the application wiki, which has the node's only engine.
 type adminSite struct {
 	*clustertest.Cluster
-	dir     string // replaces $DIR in command lines
-	browser *http.Client
+	dir      string // replaces $DIR in command lines
+	browser  *http.Client
+	language string // the browser's Accept-Language
 }
 
 // A siteAction does something to a site, and returns what the administrator sees.
@@ -130,6 +132,7 @@ func (s *adminSite) request(path string, form url.Values) string {
 	r, err := http.NewRequestWithContext(s.T.Context(), method, address, strings.NewReader(form.Encode()))
 	testkit.OK(s.T, err)
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	r.Header.Set("Accept-Language", s.language)
 
 	response, err := s.browser.Do(r)
 	testkit.OK(s.T, err)
@@ -198,5 +201,27 @@ func awaitLogLibrary(s *adminSite) string {
 func addNode(s *adminSite) string {
 	s.JoinNode(s.Add())
 	s.Settle()
+	return ""
+}
+
+// confirmed submits a form, and then submits it again with consent to the API's questions, as a browser does.
+func confirmed(path string, fields ...string) siteAction {
+	return func(s *adminSite) string {
+		_, shown, _ := strings.Cut(submitted(path, fields...)(s), `name="shown" value="`)
+		shown, _, _ = strings.Cut(shown, `"`)
+		return submitted(path, append(slices.Clip(fields), "shown="+shown, "needs_consent=yes")...)(s)
+	}
+}
+
+func speakGerman(s *adminSite) string {
+	s.language = "de"
+	return ""
+}
+
+// storeListGrant stores the grant hr with a list as its pattern, which earlier releases accepted, and a restore still does.
+func storeListGrant(s *adminSite) string {
+	const file = `grants: {hr: {application: wiki, path: "/hr/*, /pay/*", reach: path, to: ["group:hr"]}}`
+	_, err := s.Node(1).API().ApplyCluster(s.T.Context(), api.ClusterApply{File: []byte(file), KeepSecrets: true})
+	testkit.OK(s.T, err)
 	return ""
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// safeguard is a question, a refusal or a warning that the command or the console adds to what the API returns, with a cell for each of
-// the three ways to the same change.
+// safeguard is a question that the command or the console adds to what the API returns, with a cell for each of the three ways to the same
+// change. What depends on the cluster's state belongs in the API instead, and in TestSafeguards in agent/clustertest.
 type safeguard struct {
 	name                   string
 	from                   string // the functions that give it, as PACKAGE.FUNCTION
@@ -40,7 +40,6 @@ var (
 	noForm   = because("the console cannot make this change")
 	notFiled = because("a cluster file cannot make this change")
 	harmless = because("no one loses work or access, and nothing opens")
-	byAPI    = because("the API checks it on every way")
 )
 
 const (
@@ -49,7 +48,7 @@ const (
 	wikiEngines = "engines=builtin"
 	secretsFlag = "--secrets $DIR/secrets"
 	asksFirst   = "[y/N]"
-	mayLock     = `name="locks_out"`
+	consentBox  = `name="needs_consent"`
 	mayEnd      = `name="ends_pages"`
 	pagesEnd    = "ends 1 open page"
 	succeeded   = "exit 0"
@@ -58,78 +57,22 @@ const (
 
 // The states in which the safeguards apply.
 var (
-	withHTTPS  = []siteAction{mustRun("application set wiki --https --yes")}
-	withSignIn = append(slices.Clip(withHTTPS), mustRun("user add ada --password-file $DIR/long"), mustRun("provider use local"))
-	withLeaver = append(slices.Clip(withSignIn), mustRun("token create ada --role admin"))
-	withGrant  = []siteAction{mustRun("grant add staff --application wiki --to group:staff --yes")}
-	withFiles  = []siteAction{mustRun("library add share"), mustRun("file put $DIR/long share/")}
-	withApp    = []siteAction{mustRun("library add apps"), written("index.html", "Hello"), mustRun("file put $DIR/index.html apps/hello/")}
+	withHTTPS     = []siteAction{mustRun("application set wiki --https --yes")}
+	withSignIn    = append(slices.Clip(withHTTPS), mustRun("user add ada --password-file $DIR/long"), mustRun("provider use local"))
+	withLeaver    = append(slices.Clip(withSignIn), mustRun("token create ada --role admin"))
+	withGrant     = []siteAction{mustRun("grant add staff --application wiki --to group:staff --yes")}
+	withFiles     = []siteAction{mustRun("library add share"), mustRun("file put $DIR/long share/")}
+	withSeats     = []siteAction{mustRun("application set wiki --seats")}
+	inMaintenance = []siteAction{mustRun("application set wiki --maintenance soon")}
+	withApp       = []siteAction{mustRun("library add apps"), written("index.html", "Hello"), mustRun("file put $DIR/index.html apps/hello/")}
 )
 
 func applicationSafeguards() []safeguard {
 	return []safeguard{{
-		name: "the end of HTTPS locks out users who sign in", from: "sessions.confirmEndOfHTTPS console.confirmApplication", given: withSignIn,
-		command: shows(typed("application set wiki --https=false"), "locks the application's users out", asksFirst),
-		console: shows(submitted("applications/wiki/edit", wikiHosts, wikiEngines), "locks the application's users out", mayLock),
-		file:    shows(applied(wikiEntry+", settings: {door.https: false}}}"), "locks out the users of application wiki", succeeded),
-	}, {
-		name: "HTTPS ends because its setting is left out", given: withSignIn,
-		command: shows(typed("application set wiki --unset door.https"), "locks the application's users out", asksFirst),
-		console: shows(submitted("applications/wiki/settings", "door.https="), "locks the application's users out", mayLock),
-		file:    shows(applied(wikiEntry+"}}"), "the file omits door.https", "add --widen", "exit 1"),
-	}, {
-		name:    "users need the root of a new private CA",
-		from:    "sessions.ConfirmNewRoot sessions.createRoot sessions.prepareWiderRoot",
-		command: shows(typed("application set wiki --https"), "browsers without this root will refuse", asksFirst),
-		console: shows(submitted("applications/wiki/edit", wikiHosts, wikiEngines, "https=yes"), "Browsers will refuse wiki.internal", mayLock),
-		file:    shows(applied(wikiEntry+", settings: {door.https: true}}}"), "browsers will refuse wiki.internal"),
-	}, {
-		name: "a new host needs another root", from: "sessions.warnOfNewRoots", given: withHTTPS,
-		command: shows(typed("application set wiki --host wiki.internal --host docs.internal"), "no private CA covers docs.internal"),
-		console: shows(submitted("applications/wiki/edit", wikiHosts+", docs.internal", wikiEngines, "https=yes"), "refuse docs.internal until"),
-		file: shows(applied("applications: {wiki: {hosts: [wiki.internal, docs.internal], engines: [builtin], settings: {door.https: true}}}"),
-			"refuse docs.internal until"),
-	}, {
-		name: "an application loses the host at which users sign in", from: "sessions.WarnOfSignInHost", given: withSignIn,
-		command: shows(typed("application set wiki --host docs.wiki.internal"), "users still sign in at"),
-		console: because("the doors keep serving that host, so the change itself locks no one out"),
-		file:    because("the doors keep serving that host, and the difference shows the hosts"),
-	}, {
-		name:    "a removed application leaves its catalog entries",
-		from:    "sessions.applicationRemove sessions.warnOfCatalogue console.deleteApplicationDialog",
-		given:   []siteAction{mustRun("catalogue set wiki:salaries --title Salaries")},
-		command: shows(script("application remove wiki --yes"), "may see this application's catalog entries"),
-		console: shows(opened("applications/wiki/delete"), "may see its portal details"),
-		file:    shows(applied("applications: {}", "--prune"), "may see the catalog entries of application wiki"),
-	}, {
-		name: "a setting ends open pages", given: []siteAction{openPage},
-		from:    "command.announce command.AnnounceEnding command.AnnounceEndingOf",
-		command: shows(script("setting set door.allow_networks 192.0.2.0/24"), pagesEnd, succeeded),
-		console: shows(submitted("settings/door.allow_networks/set", "value=192.0.2.0/24"), pagesEnd, mayEnd),
-		file:    shows(applied("settings: {door.allow_networks: 192.0.2.0/24}"), pagesEnd, succeeded),
-	}, {
-		name: "a change of an application ends open pages", from: "sessions.confirmRemovedEngines",
-		given:   []siteAction{openPage},
-		command: shows(script("application set wiki --setting door.allow_networks=192.0.2.0/24"), pagesEnd, succeeded),
-		console: shows(submitted("applications/wiki/settings", "door.allow_networks=192.0.2.0/24"), pagesEnd, mayEnd),
-		file:    shows(applied(wikiEntry+", settings: {door.allow_networks: 192.0.2.0/24}}}"), pagesEnd, succeeded),
-	}, {
-		name: "a file ends open pages", from: "cluster.Apply cluster.settingImport console.applyCluster console.planDialog console.importSettings",
-		given:   []siteAction{openPage, written("settings.yaml", "settings: {door.allow_networks: 192.0.2.0/24}")},
-		command: shows(script("setting import $DIR/settings.yaml"), pagesEnd, succeeded),
-		console: shows(submitted("import-settings", "file=settings: {door.allow_networks: 192.0.2.0/24}"), pagesEnd, mayEnd),
-		file:    shows(submitted("apply-cluster", "file=settings: {door.allow_networks: 192.0.2.0/24}"), pagesEnd),
-	}, {
-		name: "a change widens access", from: "command.RequestGuarded console.askConsent console.afterSetting",
-		given:   []siteAction{mustRun("setting set door.allow_networks 192.0.2.0/24")},
-		command: shows(typed("setting unset door.allow_networks"), "widens access", asksFirst),
-		console: shows(submitted("settings/door.allow_networks/unset"), "widens access", `name="widen"`),
-		file:    shows(applied(`settings: {door.allow_networks: ""}`), "add --widen", "exit 1"),
-	}, {
-		name: "no node reaches a new engine, or it exceeds the license", from: "sessions.storeApplication",
-		command: shows(script("application add docs --host docs.internal --engine http://127.0.0.1:3000"), "add --force", "exit 1"),
-		console: shows(submitted("new-application", "name=docs", "hosts=docs.internal", "urls=http://127.0.0.1:3000"), `name="engine_unreachable"`),
-		file:    shows(applied(`applications: {docs: {hosts: [docs.internal], engine_urls: ["http://127.0.0.1:3000"]}}`), "warning: no node"),
+		name: "an application is removed", from: "sessions.applicationRemove console.deleteApplicationDialog",
+		command: shows(typed("application remove wiki"), "remove application wiki", asksFirst),
+		console: shows(opened("applications/wiki/delete"), "Delete the application wiki?"),
+		file:    shows(applied("applications: {}", "--prune", "--dry-run"), "- applications/wiki"),
 	}, {
 		name: "anyone can open a new application", from: "sessions.WarnIfOpen sessions.PrintAudience",
 		command: shows(script("application add docs --host docs.internal --engines docs"), "who can open application docs: anyone"),
@@ -141,67 +84,21 @@ func applicationSafeguards() []safeguard {
 		console: shows(opened("applications/wiki/edit"), `name="terms"`),
 		file:    because("nothing is ordered unless the file itself sets acme.accept_terms"),
 	}, {
-		name:    "a private CA replaces a certificate, or gets a new root",
-		from:    "sessions.PrepareCertificates sessions.findRoot sessions.Await cluster.rotatePrivateCAs cluster.privateRoots",
+		name: "a private CA replaces a certificate, or gets a new root",
+		from: "sessions.PrepareCertificates sessions.findRoot sessions.Await sessions.ConfirmNewRoot sessions.createRoot " +
+			"sessions.prepareWiderRoot cluster.rotatePrivateCAs cluster.privateRoots",
 		command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a certificate or a private CA is deleted", from: "cluster.certificateRemove console.deleteCertificateDialog", given: withHTTPS,
 		command: shows(typed("cluster certificate remove wiki.internal"), "delete certificate", asksFirst),
 		console: shows(opened("certificates/wiki.internal/delete"), "Browsers refuse its hosts"),
 		file:    notFiled,
-	}, {
-		name: "an added certificate drops a host, or lacks its chain", from: "console.addCertificate",
-		command: byAPI, console: byAPI, file: notFiled,
-	}, {
-		name: "an added certificate replaces automatic ones", from: "cluster.confirmDisplaced console.checkDisplaced",
-		command: ownGuard, console: ownGuard, file: notFiled,
 	}}
 }
 
 func accessSafeguards() []safeguard {
 	const list = "/hr/*, /pay/*"
 	return []safeguard{{
-		name: "the pattern of a new grant is a list", from: "access.grantAdd console.refusePattern", given: withGrant,
-		command: shows(script(`grant add --application wiki --path "`+list+`" --to group:hr`), "looks like a list", "exit 2"),
-		console: shows(submitted("new-grant", "application=wiki", "path="+list, "to=group:hr"), "looks like a list", `aria-invalid`),
-		file:    shows(applied(`grants: {hr: {application: wiki, path: "`+list+`", to: ["group:hr"]}}`), "looks like a list", "exit 1"),
-	}, {
-		name: "the pattern of a stored grant becomes a list", from: "console.saveGrant",
-		given:   append(slices.Clip(withGrant), mustRun("grant add hr --application wiki --path /hr/* --to group:hr")),
-		command: shows(script(`grant set hr --path "`+list+`" --yes`), "looks like a list"),
-		console: shows(submitted("grants/hr/edit", "path="+list, "to=group:hr", "widen=yes"), "looks like a list"),
-		file:    shows(applied(`grants: {hr: {application: wiki, path: "`+list+`", to: ["group:hr"]}}`), "looks like a list"),
-	}, {
-		name: "a grant has a query", given: withGrant,
-		command: shows(script("grant add --application wiki --path /page?title=Pay --to group:hr"), "match no request", "exit 2"),
-		console: shows(submitted("new-grant", "application=wiki", "path=/page?title=Pay", "to=group:hr"), "match no request"),
-		file:    shows(applied(`grants: {hr: {application: wiki, path: "/page?title=Pay", to: ["group:hr"]}}`), "not matched against the query"),
-	}, {
-		name: "the first grant locks everyone else out", from: "access.confirmFirstGrant console.firstGrant", given: withSignIn,
-		command: shows(typed("grant add --application wiki --to group:staff"), "first grant", asksFirst),
-		console: shows(submitted("new-grant", "application=wiki", "document=*", "to=group:staff"), "first grant"),
-		file:    shows(applied(`grants: {staff: {application: wiki, document: "*", to: ["group:staff"]}}`), "warning: application wiki:", "refused"),
-	}, {
-		name: "a grant goes to the unused default application", from: "access.grantAdded console.putGrant",
-		command: shows(script("grant add --document sales --to group:staff --yes"), "has no effect"),
-		console: shows(submitted("new-grant", "application=default", "document=sales", "to=group:staff", "sure=yes"), "protects nothing"),
-		file:    shows(applied(`grants: {sales: {document: sales, to: ["group:staff"]}}`), "protects nothing"),
-	}, {
-		name: "a rule goes to the unused default application", from: "sessions.WarnOfDefault console.afterDocumentChange",
-		command: shows(script("rule add pay --resource pay --condition false"), "this has no effect"),
-		console: shows(submitted("new-rule", "name=pay", "resource=pay", "condition=false", "priority=100", "action=open"), "has no effect"),
-		file:    shows(applied(`rules: {pay: {resource: pay, condition: "false"}}`), "rule pay has no effect"),
-	}, {
-		name: "a catalog entry goes to the unused default application", from: "sessions.catalogueImport console.removeDetailsDialog",
-		command: shows(script("catalogue set pay --title Pay"), "this has no effect"),
-		console: shows(submitted("describe-document", "document=pay", "title=Pay"), "has no effect"),
-		file:    harmless,
-	}, {
-		name: "a grant's users are a list", from: "console.refuseLists", given: withGrant,
-		command: shows(script("grant add --application wiki --to group:hr,group:pay"), "is one name, not a list"),
-		console: shows(submitted("new-grant", "application=wiki", "document=*", "to=group:hr,group:pay"), "would be one name"),
-		file:    shows(applied(`grants: {hr: {application: wiki, document: "*", to: ["group:hr,group:pay"]}}`), "is one name, not a list"),
-	}, {
 		name: "a user's groups are a list", from: "access.userGroups console.newUserToken",
 		command: shows(script("user add ben --group hr,pay --password-file $DIR/long"), "is one group, not a list"),
 		console: shows(submitted("new-user", "name=ben", "password=a long password", "groups=hr,pay", "role=none"), "would be one name"),
@@ -248,17 +145,6 @@ func accessSafeguards() []safeguard {
 	}, {
 		name: "a removed user keeps license seats", from: "access.warnOfSeats", command: ownGuard, console: harmless, file: harmless,
 	}, {
-		name: "the host at which users sign in may be mistyped", from: "access.confirmHost console.confirmSignInHost", given: withSignIn,
-		command: shows(typed("provider use local --url https://lgoin.wiki.internal"), "If it is mistyped", asksFirst),
-		console: shows(submitted("providers/local/use", "url=https://lgoin.wiki.internal"), "If it is mistyped", mayLock),
-		file:    shows(applied(`settings: {sign_in.url: "https://lgoin.wiki.internal"}`), "if it is mistyped"),
-	}, {
-		name: "another provider replaces the one in use", from: "access.confirmSwitch access.addLocalProvider console.useProvider",
-		given:   append(slices.Clip(withSignIn), mustRun("provider add corp --issuer https://corp.internal --client-id usher --allow everybody")),
-		command: shows(typed("provider use corp"), "Sign everyone out", asksFirst),
-		console: shows(opened("providers/corp/use"), "signs everyone out"),
-		file:    shows(applied("settings: {sign_in.provider: corp}"), "sign_in.provider changes", "add --widen"),
-	}, {
 		name: "a provider is removed", from: "access.providerRemove console.removeProviderDialog",
 		given:   []siteAction{mustRun("provider add own --kind local")},
 		command: shows(typed("provider remove own"), "with its secret", asksFirst),
@@ -288,11 +174,6 @@ func nodeSafeguards() []safeguard {
 	const shared = "--engine http://192.0.2.1:3000 --force"
 	onlyCopy := []siteAction{mustRun("node set n1 --tags big"), mustRun("library add share --tag big"), mustRun("file put $DIR/long share/"), addNode}
 	return []safeguard{{
-		name: "the last active node is drained", from: "cluster.warnIfLastNode console.drainDialog",
-		command: shows(script("node drain n1 --detach"), "no other node is available", succeeded),
-		console: shows(opened("nodes/n1/drain"), "No other node is available"),
-		file:    notFiled,
-	}, {
 		name: "a drained server still takes users as another engine", from: "cluster.engineDrain",
 		given:   []siteAction{mustRun("application add one --host one.internal " + shared), mustRun("application add two --host two.internal " + shared)},
 		command: shows(script("node drain n1 --engine one"), "the same server still takes users as engine two"),
@@ -398,12 +279,6 @@ func fileSafeguards() []safeguard {
 		name: "a folder is confirmed, or backed up", from: "files.libraryConfirm files.warnOfUnpublished files.confirmReplacing",
 		command: ownGuard, console: noForm, file: notFiled,
 	}, {
-		name: "a program task holds back or undoes people's changes", from: "tasks.printSavedTask console.putTask",
-		given:   []siteAction{mustRun("library add share --mode folder")},
-		command: shows(script("task add load --program load --every 1h"), "holds back people's changes"),
-		console: shows(submitted("new-task", "name=load", "does=program", "what=load", "every=1h"), "holds back people's changes"),
-		file:    shows(applied("tasks: {load: {program: load, every: 1h}}"), "holds back people's changes"),
-	}, {
 		name: "a task cannot run as it was meant to", from: "tasks.taskAdd tasks.checkGlobalTimeout tasks.applyTaskFlags",
 		command: ownGuard, console: harmless, file: harmless,
 	}, {
@@ -444,8 +319,16 @@ func fileSafeguards() []safeguard {
 	}}
 }
 
+// passOn lists the functions that only show the API's questions and warnings, and pass on consent.
+const passOn = "command.RequestGuarded command.caution command.ConfirmOlderAgent command.AnnounceEnding command.AnnounceEndingOf " +
+	"cluster.Apply cluster.settingImport sessions.storeApplication console.askConsent console.showCautions console.withCautions " +
+	"console.afterSetting console.applyCluster console.planDialog console.importSettings console.addCertificate console.saveGrant " +
+	"console.useProvider "
+
 // notSafeguards lists the functions that print or refuse something without guarding a change.
-const notSafeguards = "command.Confirm command.Warn command.Run output.Warnings apps.follow cluster.printWarnings cluster.warningTest " +
+const notSafeguards = passOn + "sessions.WarnOfDefault access.grantAdd access.addLocalProvider console.putGrant " +
+	"console.refuseLists console.removeDetailsDialog " +
+	"command.Confirm command.Warn command.Run output.Warnings apps.follow cluster.printWarnings cluster.warningTest " +
 	"licenses.printNotes licenses.printUnknown licenses.licenseSign " +
 	// These only check the syntax of a field.
 	"console.silence console.putApplicationSettings console.applicationSpec console.headers console.parseLifetime console.rotate " +
@@ -526,28 +409,25 @@ func inUTF16(text string) string {
 
 // TestSafeguardsLetIntendedChangesThrough covers the users who would be worse off if a safeguard were too broad.
 func TestSafeguardsLetIntendedChangesThrough(t *testing.T) {
-	testtier.Cluster(t, "starts a cluster for each case")
 	const silent = "no: warning"
 	const closing = "settings: {door.allow_networks: 192.0.2.0/24}"
 	saveKey := func(s *adminSite) string { return written("key", s.Recovery.Reveal())(s) }
-	storedList := append(slices.Clip(withGrant), mustRun("grant add hr --application wiki --path /hr/* --to group:hr"),
-		mustRun(`grant set hr --path "/hr/*, /pay/*" --yes`))
+	storedList := append(slices.Clip(withGrant), storeListGrant)
 	defaultHTTPS := []siteAction{mustRun("setting set door.https true")}
 
-	for name, tt := range map[string]struct {
-		given []siteAction
-		safeguardCell
-	}{
+	expectCells(t, map[string]siteCase{
 		"a file ends HTTPS with --widen":        {withHTTPS, shows(applied(wikiEntry+"}}", "--widen"), succeeded)},
 		"a file ends HTTPS explicitly":          {withHTTPS, shows(applied(wikiEntry+", settings: {door.https: false}}}"), silent, succeeded)},
 		"a file keeps HTTPS":                    {withSignIn, shows(applied(wikiEntry+", maintenance: soon, settings: {door.https: true}}}"), silent, succeeded)},
+		"a file ends seats explicitly":          {withSeats, shows(applied(wikiEntry+", seats: false}}"), "seats: true -> (none)", succeeded)},
+		"a file ends maintenance explicitly":    {inMaintenance, shows(applied(wikiEntry+`, maintenance: ""}}`), "maintenance: ", succeeded)},
+		"a file names the unused default":       {nil, shows(applied(`grants: {a: {application: default, document: a, to: [anyone]}}`), succeeded)},
 		"a file prunes an HTTPS application":    {withHTTPS, shows(applied("applications: {}", "--prune"), succeeded)},
 		"a file does not list the application":  {withHTTPS, shows(applied("settings: {session.idle_timeout: 1h}"), succeeded)},
 		"a file ends the default's HTTPS":       {defaultHTTPS, shows(applied("settings: {door.https: false}"), succeeded)},
 		"but not by pruning it":                 {defaultHTTPS, shows(applied("settings: {}", "--prune"), "omits door.https", "exit 1")},
 		"a script ends HTTPS without sign-in":   {withHTTPS, shows(script("application set wiki --https=false"), succeeded)},
 		"the console ends HTTPS without it":     {withHTTPS, shows(submitted("applications/wiki/edit", wikiHosts, wikiEngines), saysDone)},
-		"the console ends HTTPS with consent":   {withSignIn, shows(submitted("applications/wiki/edit", wikiHosts, wikiEngines, "locks_out=yes"), saysDone)},
 		"the console keeps HTTPS":               {withSignIn, shows(submitted("applications/wiki/edit", wikiHosts, wikiEngines, "https=yes"), saysDone)},
 		"the console keeps the sign-in address": {withSignIn, shows(submitted("providers/local/use", "url=https://wiki.internal"), "Users now sign in")},
 		"the console ends pages with consent": {
@@ -572,10 +452,5 @@ func TestSafeguardsLetIntendedChangesThrough(t *testing.T) {
 		"the library of the apps is empty": {
 			append(slices.Clip(withApp), mustRun("app remove hello --yes")), shows(script("library remove apps --yes"), succeeded),
 		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			inSite(t, tt.given, func(s *adminSite) { expectShown(s.T, tt.do(s), tt.want) })
-		})
-	}
+	})
 }

@@ -29,6 +29,7 @@ type Deps struct {
 	HashPassword     func(ctx context.Context, password string) (string, error)
 	HostProblems     func(fsm.View, *fsm.Application) []string
 	Accesses         func(record.Query) (record.Found, error)
+	Documents        func(*rest.Call, fsm.View) []string // the keys of all documents
 	TLSPort          int
 	Files            logarchive.Opener
 }
@@ -41,5 +42,5 @@ type handlers struct {
 // Routes returns the routes of this package.
 func Routes(d Deps) []rest.Route {
 	h := &handlers{Deps: d}
-	return slices.Concat(h.providerRoutes(), h.userRoutes(), h.userTokenRoutes(), grantRoutes(), h.tokenRoutes(), h.accessLogRoutes())
+	return slices.Concat(h.providerRoutes(), h.userRoutes(), h.userTokenRoutes(), h.grantRoutes(), h.tokenRoutes(), h.accessLogRoutes())
 }

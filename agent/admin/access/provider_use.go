@@ -7,12 +7,11 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
-	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/agent/projection"
@@ -67,7 +66,7 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	if err := checkSignIn(after, out.Name, h.TLSPort != 0); err != nil {
 		return out, err
 	}
-	if err := checkSignInHost(v, after, h.TLSPort != 0, c.Now()); err != nil {
+	if err := checkSignInHost(c.Trial(v, after)); err != nil {
 		return out, err
 	}
 
@@ -79,8 +78,7 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 		out.Callback = test.Callback
 	}
 	out.StartPage = projection.StartPage(after)
-	out.Warnings = slices.Concat(SignInHostWarnings(v, after, c.Now()), test.HostProblems, LocalUserWarnings(v, after),
-		signInWarnings(after))
+	out.Warnings = slices.Concat(test.HostProblems, LocalUserWarnings(v, after), signInWarnings(after))
 	if !test.OK {
 		out.Warnings = append(out.Warnings, test.Problem)
 	}
@@ -124,58 +122,18 @@ func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 	return nil
 }
 
-// newSignInHost returns the sign-in host of the second state, if it needs a certificate and the first state has no use or certificate for
-// it. Such a host is usually mistyped, and would stop every new sign-in. Otherwise host is "". known lists the hosts that are in use.
-func newSignInHost(before, after fsm.View, now time.Time) (host string, known []string) {
-	u, err := url.Parse(fsm.SignInURL.In(after))
-	if err != nil {
-		return "", nil
-	}
-	host = strings.ToLower(u.Hostname())
-
-	known = before.HTTPSHosts()
-	for _, a := range before.Applications() {
-		known = append(known, a.HostNames()...)
-	}
-	if !slices.Contains(after.HTTPSHosts(), host) || certs.Matches(known, host) || before.HasCertificate(host, fsm.StampOf(now)) {
-		return "", nil
-	}
-	return host, slices.Compact(slices.Sorted(slices.Values(known)))
-}
-
-// getsRoot reports whether the cluster creates a root for a host that no root covers.
-func getsRoot(v fsm.View, host string) bool {
-	return doorcerts.PrivateDomain(host) != "" && fsm.ACMEDirectory.In(v) == ""
-}
-
-// SignInHostWarnings points out a new sign-in host that gets its certificate from a private root, which accepts a mistyped name too.
-func SignInHostWarnings(before, after fsm.View, now time.Time) []string {
-	host, _ := newSignInHost(before, after, now)
-	if host == "" {
-		return nil
-	}
-
-	text := "neither the console nor an application has the host " + host + ": if it is mistyped, no one can sign in until you correct it"
-	switch {
-	case doorcerts.RootFor(before, host) != nil:
-		return []string{text}
-	case getsRoot(before, host):
-		return []string{text + "; the cluster creates a new root for " + host + ", which browsers do not trust yet"}
-	}
-	return nil
-}
-
-// checkSignInHost returns an error if the second state has a new sign-in host that not even a root covers.
-func checkSignInHost(before, after fsm.View, doorTLS bool, now time.Time) error {
-	host, known := newSignInHost(before, after, now)
+// checkSignInHost returns an error if a change has a new sign-in host that not even a root covers.
+func checkSignInHost(t safeguard.Trial) error {
+	before := t.Before
+	host, known := t.NewSignInHost()
 	if host == "" || doorcerts.RootFor(before, host) != nil {
 		return nil
 	}
 
 	// The cluster does not know the hosts of a proxy, of a door's own certificate or of the default application. They are accepted, unless
 	// the cluster would create a root for them.
-	mayBeServed := doorTLS || len(fsm.DoorTrustedNetworks.In(before)) > 0 || before.HTTPS(nil)
-	if mayBeServed && !getsRoot(before, host) {
+	mayBeServed := t.TLSPort != 0 || len(fsm.DoorTrustedNetworks.In(before)) > 0 || before.HTTPS(nil)
+	if mayBeServed && !safeguard.GetsRoot(before, host) {
 		return nil
 	}
 

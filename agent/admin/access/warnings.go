@@ -1,16 +1,19 @@
 package access
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/glob"
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -21,9 +24,6 @@ func grantWarnings(v fsm.View, s *site, g *fsm.Grant) []string {
 	a := v.Application(g.Application)
 	if why := withoutEffect(v, s, g, grant.DefaultUnused(v)); why != "" {
 		out = append(out, why)
-	}
-	if i := slices.IndexFunc(g.To, grant.LooksLikeList); i >= 0 {
-		out = append(out, fmt.Sprintf("%q is one name, not a list: to admit several, repeat --to, or use one line for each", g.To[i]))
 	}
 	toGroups := slices.ContainsFunc(g.To, func(to string) bool { return strings.HasPrefix(to, fsm.ToGroup) })
 	switch source := fsm.UserSource.In(v.For(a)); {
@@ -54,7 +54,7 @@ func grantWarnings(v fsm.View, s *site, g *fsm.Grant) []string {
 
 // advice points out the names in a grant that match nothing, and the other grants that limit its effect.
 func (s *site) advice(g *fsm.Grant) []string {
-	if s.wrongPattern(g) != "" { // Advice about its pattern would distract from that.
+	if why, _ := grant.ListAdvice(grant.PlaceOf(g)); why != "" || s.wrongPattern(g) != "" { // Advice about its pattern would distract from that.
 		return unmatchedNames(s.v, g)
 	}
 	return slices.Concat(s.unmatchedPattern(g), unmatchedNames(s.v, g), s.otherGrantWarnings(g))
@@ -105,17 +105,8 @@ func UselessGrants(v fsm.View, application string) (reasons []string) {
 	return reasons
 }
 
-// unmatchedPattern points out the syntax of other tools, an app that does not exist, and a folder whose pages the grant misses.
+// unmatchedPattern points out an app that does not exist, and a folder whose pages the grant misses.
 func (s *site) unmatchedPattern(g *fsm.Grant) []string {
-	written := g.Document + g.Path
-	isList := grant.Place{Document: g.Document, Path: g.Path}.IsList()
-	for _, syntax := range []string{",/", "/.*", "|", "{"} {
-		if isList || strings.Contains(written, syntax) {
-			return []string{fmt.Sprintf("%s looks like a list or a regular expression, but only * and ? are wildcards, so it may "+
-				"protect nothing; add one grant for each folder or document", written)}
-		}
-	}
-
 	isPattern, isFile := strings.ContainsAny(g.Path, "*?"), path.Ext(g.Path) != ""
 	isPublic := slices.Contains(g.To, fsm.ToAnyone) // A webhook or a probe usually is a single address.
 	if g.Path != "" && !isPattern && !isFile && !isPublic {
@@ -244,6 +235,13 @@ func Warnings(s overview.State) []api.Warning {
 	for _, o := range grant.Overreaches(s.View) {
 		out = append(out, overview.NewWarning(api.WarnGrantReach, api.WarningObject{Kind: "grant", Name: o.Grant}, o.Text, o.Next))
 	}
+	for _, b := range safeguard.Bypasses(s.View) {
+		w := overview.NewWarning(api.WarnGrantsBypassed, object(b.Open), b.Text(locale.Locale{}),
+			"give one application the hosts of both, or restrict both alike; if the server keeps its sites apart, acknowledge this",
+			api.Action{Command: "grant add", Name: b.Open})
+		w.ID += "/" + b.Strict
+		out = append(out, w)
+	}
 	if why := ClosedEngines(s); why != "" {
 		out = append(out, overview.ClusterWarning(api.WarnEnginesClosed, ClosedAdvice, "%s", why)...)
 		out[len(out)-1].Actions = []api.Action{{Command: "setting unset", Name: fsm.SettingClosed}}
@@ -253,13 +251,14 @@ func Warnings(s overview.State) []api.Warning {
 
 // withoutEffect explains why a grant has no effect. It returns "" if the grant is effective. s may be nil.
 func withoutEffect(v fsm.View, s *site, g *fsm.Grant, defaultUnused bool) string {
-	inDefault := g.Application == fsm.DefaultApplication
-	named, _, isKey := strings.Cut(g.Document, ":")
-	isKey = isKey && v.Application(named) != nil
+	named, _ := keyIn(v, g)
+	syntax, next := grant.ListAdvice(grant.PlaceOf(g))
 	switch {
-	case isKey && (inDefault || named == g.Application):
+	case syntax != "":
+		return fmt.Sprintf("grant %s may protect nothing: %s; %s", g.Name, syntax, next)
+	case named != "":
 		return fmt.Sprintf("grant %s protects nothing: it needs --application %s, and a document without the prefix %[2]s:", g.Name, named)
-	case inDefault && defaultUnused:
+	case g.Application == fsm.DefaultApplication && defaultUnused:
 		return fmt.Sprintf("grant %s protects nothing: it belongs to application default, which has no engine", g.Name)
 	}
 	if access := v.Access(v.Application(g.Application)); access != fsm.AccessGranted {
@@ -269,6 +268,16 @@ func withoutEffect(v fsm.View, s *site, g *fsm.Grant, defaultUnused bool) string
 		return ""
 	}
 	return s.mismatch(g)
+}
+
+// keyIn splits the document of a grant if it is a key, such as apps:sales, where a name belongs. Otherwise application is "".
+func keyIn(v fsm.View, g *fsm.Grant) (application, document string) {
+	application, document, isKey := strings.Cut(g.Document, ":")
+	mayBeMeant := cmp.Or(g.Application, fsm.DefaultApplication) == fsm.DefaultApplication || application == g.Application
+	if !isKey || !mayBeMeant || v.Application(application) == nil {
+		return "", ""
+	}
+	return application, cmp.Or(document, "*")
 }
 
 // ClosedAdvice says what to do about closed engines.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/cluster/doorcerts"
@@ -67,20 +68,11 @@ func (h *handlers) addCertificate(c *rest.Call, in api.CertificateFiles) (none a
 		return none, err
 	}
 
-	var before []api.DoorCertificate
-	plan := doorcerts.PlanOf(v)
-	for _, row := range plan.Rows {
-		before = append(before, plan.Describe(row, c.Now()))
-	}
-
+	c.Caution(safeguard.DisplacedCertificates(c.Locale(), v, cmd.Name, leaf)...)
 	out, err := changeCertificate(c, cmd.Name, cmd)
 	if lacks {
 		out.Warnings = []string{"the file has no intermediate certificate, so clients refuse it unless they trust " + leaf.Issuer +
 			" directly; if that is not a root, add the full chain"}
-	}
-	if hosts, issuer := doorcerts.Displaced(before, in, c.Now()); hosts != "" {
-		const text = doorcerts.DisplacedText + "; to undo that, run usher cluster certificate remove %s"
-		out.Warnings = append(out.Warnings, fmt.Sprintf(text, hosts, issuer, cmd.Name))
 	}
 	return out, err
 }

@@ -222,6 +222,10 @@ func (h *handlers) setEngine(c *rest.Call, cmd *fsm.SetEngine) (api.Engine, erro
 	if old := v.EngineWish(cmd.ID); cmd.Reason == "" && cmd.State == peer.StateDraining && old.State == cmd.State {
 		cmd.Reason = old.Reason
 	}
+	if cmd.State == peer.StateDraining {
+		h.warnOfDrain(c, n.ID, cmd.ID.Name())
+	}
+
 	if _, err := c.Propose(cmd); err != nil {
 		return api.Engine{}, err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -23,7 +24,7 @@ func (h *handlers) nodeRoutes() []rest.Route {
 		rest.WriteRoute(http.MethodPatch, "/v1/nodes/{id}", fsm.KindUpdateNode, "Change a node's weight, priority, tags or public name",
 			h.updateNode, rest.WithCondition),
 		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/drain", fsm.KindSetNodeState,
-			"Drain a node: it keeps its sessions and gets no new ones", h.drainNode, rest.WithScope, rest.WithCondition,
+			"Drain a node: it keeps its sessions and gets no new ones", h.drainNode, rest.WithPreview, rest.WithScope, rest.WithCondition,
 			rest.WithOptionalBody),
 		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/activate", fsm.KindSetNodeState, "Activate a node: it gets new sessions",
 			h.activateNode, rest.WithScope, rest.WithCondition, rest.WithOptionalBody),
@@ -42,7 +43,7 @@ func (h *handlers) nodeRoutes() []rest.Route {
 			"Change an engine's weight relative to the other engines on its node", h.updateEngine, rest.WithScope, rest.WithCondition),
 		rest.WriteRoute(http.MethodPost, "/v1/engines/{node}/{engine}/drain", fsm.KindSetEngine,
 			"Drain one engine of a node: it keeps its sessions and gets no new ones", h.drainEngine, rest.WithScope, rest.WithCondition,
-			rest.WithOptionalBody),
+			rest.WithPreview, rest.WithOptionalBody),
 		rest.ActionRoute(http.MethodDelete, "/v1/engines/{node}/{engine}/sessions", fsm.RoleOperator,
 			"End all sessions of a shared engine that is draining, including those whose node has stopped", h.closeSharedSessions),
 		rest.InternalRoute(http.MethodDelete, "/v1/internal/engines/{engine}/sessions",
@@ -178,6 +179,12 @@ func (h *handlers) drainNode(c *rest.Call, in api.StateChange) (api.Node, error)
 	return h.setNodeState(c, peer.StateDraining, in)
 }
 
+// warnOfDrain names the applications that lose their last engine with a node, or with its engine of a name.
+func (h *handlers) warnOfDrain(c *rest.Call, node peer.ID, engine string) {
+	nodes := h.Overview.State(c.Backend().View()).Nodes()
+	c.Caution(safeguard.LastEngines(c.Locale(), nodes, node, engine, c.Caller.Scope != nil)...)
+}
+
 func (h *handlers) activateNode(c *rest.Call, in api.StateChange) (api.Node, error) {
 	return h.setNodeState(c, peer.StateActive, in)
 }
@@ -191,6 +198,10 @@ func (h *handlers) setNodeState(c *rest.Call, to peer.State, in api.StateChange)
 	if err != nil {
 		return api.Node{}, err
 	}
+	if to != peer.StateActive {
+		h.warnOfDrain(c, n.ID, "")
+	}
+
 	cmd := &fsm.SetNodeState{ID: n.ID, If: c.Condition.Match, State: to, Reason: in.Reason}
 	if in.Reason == "" && to == peer.StateDraining && n.State == to && !n.Waits() {
 		cmd.Reason = n.StateReason // Operators often repeat a drain just to wait for it, so keep the reason.

@@ -155,9 +155,6 @@ func settingWarnings(c *rest.Call, before fsm.View, keys ...string) []string {
 	if fsm.SignInProvider.In(before) != fsm.SignInProvider.In(after) {
 		out = append(out, access.LocalUserWarnings(before, after)...)
 	}
-	if fsm.SignInURL.In(before) != fsm.SignInURL.In(after) {
-		out = append(out, access.SignInHostWarnings(before, after, c.Now())...)
-	}
 	return out
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/cluster"
 	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/admin/sessions"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
@@ -249,9 +250,24 @@ func applicationOf(v fsm.View, a *fsm.Application) any {
 	return out
 }
 
-func putApplication(p *planner, name string, in api.ApplicationSpec) error {
-	v, row := p.draft.View(), sessions.ApplicationRow(name, in)
-	if old := v.Application(name); old != nil && v.Access(old) == fsm.AccessGranted && !row.HasSetting(signInAccess) {
+type applicationEntry struct {
+	api.ApplicationSpec
+	Maintenance *string `json:"maintenance"` // if absent, maintenance lasts until an operator ends it
+	Seats       *bool   `json:"seats"`       // if absent, ending the use of seats needs consent
+}
+
+func putApplication(p *planner, name string, in applicationEntry) error {
+	v, row := p.draft.View(), sessions.ApplicationRow(name, in.ApplicationSpec)
+	old := v.Application(name)
+	stored := cmp.Or(old, &fsm.Application{})
+
+	row.Maintenance = *cmp.Or(in.Maintenance, &stored.Maintenance)
+	row.Seats = in.Seats != nil && *in.Seats
+	if stored.Seats && in.Seats == nil {
+		p.seatsOmitted = append(p.seatsOmitted, name)
+	}
+
+	if old != nil && v.Access(old) == fsm.AccessGranted && !row.HasSetting(signInAccess) {
 		row.Settings = append(row.Settings, fsm.Pair{Key: signInAccess, Value: fsm.AccessGranted})
 	}
 	if err := projection.ValidateEngineURLs(v, &row); err != nil {
@@ -284,7 +300,7 @@ func putUser(p *planner, name string, in userEntry) error {
 		return err
 	}
 
-	p.warnOfLists(in.Groups, cmp.Or(old, &fsm.User{}).Groups)
+	p.caution(safeguard.Lists(p.call.Locale(), in.Groups, cmp.Or(old, &fsm.User{}).Groups))
 	put := &fsm.PutUser{User: fsm.User{Name: name, Groups: in.Groups, Hash: hash}}
 	for _, effect := range p.leaver(name).SetDisabled(put, in.Disabled) {
 		p.warn("user %s is disabled, so %s", name, effect)
@@ -316,16 +332,24 @@ func putGrant(p *planner, name string, in api.GrantSpec) error {
 	if err := access.CheckGrantees(in); err != nil {
 		return err
 	}
+	row := access.GrantRow(p.before, name, in)
 
 	// Only the restore of a snapshot sets KeepSecrets. Its grants are not new, and no one could correct them in the file.
-	if err := access.CheckNewGrant(p.before, name, in); err != nil && !p.in.KeepSecrets {
+	if p.in.KeepSecrets {
+		row.Reach = in.Reach
+		return p.do(&fsm.PutGrant{Grant: row})
+	}
+
+	if err := access.CheckPattern(p.before, &row); err != nil {
+		return err
+	}
+	// A file that names the default application may come before the machines that have its engines.
+	if err := access.CheckApplication(p.draft.View(), &row); err != nil && in.Application == "" {
 		return err
 	}
 
-	p.warnOfLists(in.To, cmp.Or(p.before.Grant(name), &fsm.Grant{}).To)
-	return p.do(&fsm.PutGrant{Grant: fsm.Grant{
-		Name: name, Application: in.Application, Document: in.Document, Path: in.Path, To: in.To, Reach: in.Reach,
-	}})
+	p.caution(safeguard.Lists(p.call.Locale(), in.To, cmp.Or(p.before.Grant(name), &fsm.Grant{}).To))
+	return p.do(&fsm.PutGrant{Grant: row})
 }
 
 func ruleOf(_ fsm.View, r *fsm.Rule) any {
@@ -415,7 +439,11 @@ func putTask(p *planner, name string, in taskEntry) error {
 		return err
 	}
 
-	p.warnOfProgram(name, in.TaskSpec)
+	hasNewOutput := old == nil || !slices.Equal(taskspec.Of(old, p.before.TaskFiles(name)).Writes, in.Writes)
+	if in.Program != "" && hasNewOutput {
+		p.caution(safeguard.EffectOnPeople(p.call.Locale(), name, in.Writes, p.draft.View().Libraries()))
+	}
+
 	var cmd fsm.Command = &fsm.PutTask{Task: row}
 	if writes := taskspec.Writes(in.Writes); len(writes) > 0 {
 		cmd = &fsm.PutWritingTask{Task: row, Writes: writes}
@@ -436,6 +464,9 @@ func documentOf(_ fsm.View, e *fsm.CatalogueEntry) any {
 }
 
 func putDocument(p *planner, name string, in documentEntry) error {
+	if p.before.CatalogueEntry(name) == nil {
+		p.caution(safeguard.UselessEntry(p.call.Locale(), p.draft.View(), name))
+	}
 	return p.do(&fsm.PutCatalogueEntry{Entry: fsm.CatalogueEntry{
 		Document: name, Title: in.Title, Text: in.Text, Category: in.Category, Hidden: in.Hidden, Picture: in.Picture,
 	}})

@@ -29,9 +29,10 @@ type planner struct {
 
 	has map[string]bool // the file's sections
 
-	commands    []fsm.Command
-	warnings    []string
-	endedTokens []string // the IDs of the tokens that the commands revoke or suspend
+	commands     []fsm.Command
+	warnings     []string
+	endedTokens  []string // the IDs of the tokens that the commands revoke or suspend
+	seatsOmitted []string // see omittedSeats
 
 	current  object              // the object that is being planned
 	replaced map[object][]string // the fields whose secrets get new values
@@ -87,16 +88,16 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 		p.warn("%s", doubt.Detail)
 	}
 
+	trial := p.call.Trial(p.before, after)
+	trial.Entries = after.Catalogue
 	p.warnOfLockouts(after)
-	p.warnOfApplications(after)
-	p.warnOfSignInHost(after)
+	p.caution(append(trial.Cautions(), review.Cautions...))
 	p.warnOfUsers(after)
-	p.warnOfRules(after)
 	p.warnOfGrants(after)
 	p.warnings = append(p.warnings, access.LossWarnings(p.before, after, p.call.Now(), p.endedTokens...)...)
 	p.warnOfUnusedSecrets()
 
-	widens := append(grant.Widened(p.before, after), omittedHTTPS(p.before, after)...)
+	widens := slices.Concat(trial.Widenings(), omittedHTTPS(p.before, after), p.omittedSeats())
 	return api.ClusterPlan{Version: p.before.ConfigurationVersion(), Changes: p.changes(after), Widens: widens, Warnings: p.warnings}, nil
 }
 

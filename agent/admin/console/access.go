@@ -98,15 +98,3 @@ func (v *request) applicationField(known grant.Applications) field {
 	}
 	return f
 }
-
-// afterDocumentChange leads back from a change for a document key or pattern. If that belongs to an unused default application, it says
-// so first.
-func (v *request) afterDocumentChange(key, back string) *pageModel {
-	known, _ := v.knownApplications() // The change has been made, so an error only costs the warning.
-	keys := known.KeysInstead(key)
-	if len(keys) == 0 {
-		return redirectTo(back)
-	}
-	return v.warned(v.T("The change has no effect"), back,
-		v.T("The name %s refers to the application default, which has no engine. Write it as %s", key, excerpt.List(keys, 5, " / ")))
-}

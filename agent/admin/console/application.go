@@ -247,9 +247,6 @@ func putApplicationSettings(v *request, form url.Values) (*pageModel, error) {
 
 	next := a.ApplicationSpec
 	next.Settings = settings
-	if err := v.confirmApplication(form, a.ApplicationSpec, next); err != nil {
-		return nil, err
-	}
 	_, err = v.api.PutApplication(v.ctx(), a.Name, next, sparingPages(form, api.IfMatch(form.Get("etag")))...)
 	return redirectTo(at("applications", a.Name)), err
 }

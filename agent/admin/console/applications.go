@@ -206,9 +206,6 @@ func putApplication(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := v.confirmApplication(form, was.ApplicationSpec, spec); err != nil {
-		return nil, err
-	}
 
 	options := sparingPages(form, only)
 	if codes := accepted(form); len(codes) > 0 {
@@ -299,12 +296,13 @@ func maintain(v *request, form url.Values) (*pageModel, error) {
 
 func deleteApplicationDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("application")
+	_ = v.api.RemoveApplication(v.ctx(), name, api.Preview()) // The change itself reports any error.
 	return &dialog{
 		Title: v.T("Delete the application %s?", name),
-		Text: append([]string{
+		Text: []string{
 			v.T("Its hosts and engines move to the default application. Its users get new sessions."),
 			v.T("Its grants are removed. Engines that would be open to more users stay closed until you open them."),
-		}, v.exposedEntries(name)...),
+		},
 		Command: command("usher", "application", "remove", name), Do: v.T("Delete"), Danger: true, Back: at("applications"),
 	}, nil
 }

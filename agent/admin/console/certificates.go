@@ -2,12 +2,10 @@ package console
 
 import (
 	"cmp"
-	"net/http"
 	"net/url"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 )
 
 // doorCertificates returns the table of the certificates that the doors share. If wanted is not nil, it selects the rows.
@@ -60,27 +58,11 @@ func certificateDialog(v *request) (*dialog, error) {
 func addCertificate(v *request, form url.Values) (*pageModel, error) {
 	key := cmp.Or(form.Get("private"), form.Get("password"))
 	files := api.CertificateFiles{Certificate: []byte(form.Get("certificate")), Key: []byte(key)}
-	if err := checkDisplaced(v, files, form); err != nil {
-		return nil, err
-	}
-
 	added, err := v.api.AddCertificate(v.ctx(), files)
 	if err == nil && len(added.Warnings) > 0 {
 		return v.warned(v.T("Certificate added"), at("applications"), added.Warnings...), nil
 	}
 	return redirectTo(at("applications")), err
-}
-
-// checkDisplaced returns a problem if a certificate would replace automatic ones, unless the user has agreed.
-func checkDisplaced(v *request, files api.CertificateFiles, form url.Values) error {
-	all, err := api.All(v.ctx(), v.api.Certificates)
-	hosts, issuer := doorcerts.Displaced(all.Items, files, v.Now)
-	if hosts == "" || form.Get(string(codeDisplaces)) != "" {
-		return err
-	}
-
-	text := v.T("This replaces the automatic certificates of %s, so their users must trust %s. To continue, select the files again.", hosts, issuer)
-	return &api.Problem{Status: http.StatusConflict, Code: codeDisplaces, Detail: text}
 }
 
 func renewCertificateDialog(v *request) (*dialog, error) {

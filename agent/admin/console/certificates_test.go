@@ -22,24 +22,27 @@ func TestCertificateThatReplacesAutomaticOnesNeedsConsent(t *testing.T) {
 	}
 
 	added := 0
-	public := api.DoorCertificate{Source: api.CertificateFromACME, Hosts: []string{"www.example.com"}, Expires: now.AddDate(0, 1, 0)}
 	f := testCluster().with(fakeAPI{
-		"GET /v1/certificates": api.List[api.DoorCertificate]{Items: []api.DoorCertificate{public}},
-		"POST /v1/certificates": func(*http.Request) any {
+		"POST /v1/certificates": func(r *http.Request) any {
+			if r.Header.Get(api.HeaderAsk) != "" {
+				question := api.Caution{Text: "this replaces the automatic certificates of www.example.com", Ask: api.AskPerson}
+				return &api.Problem{Status: http.StatusConflict, Code: api.CodeNeedsConsent, Cautions: &[]api.Caution{question}}
+			}
+
 			added++
 			return api.DoorCertificate{Warnings: []string{"the file has no intermediate certificate"}}
 		},
 	})
 
 	page := visitPage(t, f, "POST", "/console/new-certificate", form.Encode()).Body.String()
-	if added != 0 || !strings.Contains(page, "automatic certificates of www.example.com") || !strings.Contains(page, string(codeDisplaces)) {
+	if added != 0 || !strings.Contains(page, "automatic certificates of www.example.com") || !strings.Contains(page, string(api.CodeNeedsConsent)) {
 		t.Errorf("%d certificates were added, want a question that names the host first:\n%s", added, page)
 	}
 	if strings.Contains(page, "PRIVATE KEY") {
 		t.Error("the question contains the private key, want the user to select it again")
 	}
 
-	form.Set(string(codeDisplaces), "on")
+	form.Set(string(api.CodeNeedsConsent), "on")
 	page = visitPage(t, f, "POST", "/console/new-certificate", form.Encode()).Body.String()
 	if added != 1 || !strings.Contains(page, "no intermediate certificate") {
 		t.Errorf("after the consent, %d certificates were added, want one and the API's warning:\n%s", added, page)

@@ -1,7 +1,10 @@
 package console
 
 import (
+	"cmp"
 	"net/url"
+	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -27,10 +30,6 @@ const (
 	abandonField = "abandon_files"
 	// codeNeedsTags is the console's own problem for a change of tags that draws warnings.
 	codeNeedsTags api.Code = "needs_tags"
-	// codeLocksOut is the console's own problem for a change after which users may be unable to reach an application.
-	codeLocksOut api.Code = "locks_out"
-	// codeDisplaces is the console's own problem for a certificate that replaces automatic ones.
-	codeDisplaces api.Code = "displaces_certificates"
 	// codeLeavesFiles is the console's own problem for a deployment that starts without the files that the app has saved.
 	codeLeavesFiles api.Code = "leaves_files"
 )
@@ -59,6 +58,13 @@ func sparingPages(form url.Values, options ...api.Option) []api.Option {
 // askConsent adds the box for the problem with which a change was refused. It keeps the boxes that the user has checked before,
 // because the API reports one problem at a time.
 func (v *request) askConsent(q *dialog, form url.Values) {
+	// A problem of wider access has the change's questions too, so that the form returns only once.
+	hasQuestion := false
+	for _, c := range *cmp.Or(q.Problem.Cautions, &[]api.Caution{}) {
+		hasQuestion = hasQuestion || c.Ask != ""
+		v.noteCaution(c)
+	}
+
 	for _, c := range []struct {
 		code        api.Code
 		name, label string
@@ -67,12 +73,11 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 		{api.CodeExceedsLicense, string(api.CodeExceedsLicense), v.T("Save although some nodes will go on standby")},
 		{api.CodeWidensAccess, widenField, v.T("Make this change although it widens access")},
 		{codeNeedsTags, string(codeNeedsTags), v.T("Change the tags anyway")},
-		{codeDisplaces, string(codeDisplaces), v.T("Replace the automatic certificates")},
 		{codeLeavesFiles, string(codeLeavesFiles), v.T("Deploy without these files")},
-		{codeLocksOut, string(codeLocksOut), v.T("Make this change although it can lock users out")},
+		{api.CodeNeedsConsent, string(api.CodeNeedsConsent), v.T("Make this change anyway")},
 		{api.CodeEndsPages, string(api.CodeEndsPages), v.T("Make this change although it ends open pages")},
 	} {
-		if q.Problem.Code == c.code {
+		if q.Problem.Code == c.code || hasQuestion && c.code == api.CodeNeedsConsent {
 			q.Danger, q.Problem.Next = true, ""
 		} else if form.Get(c.name) == "" {
 			continue
@@ -88,9 +93,55 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 	}
 
 	for i, f := range q.Fields {
+		if f.Reselect && hasQuestion {
+			q.Problem.Next = v.T("To continue, select the files again.")
+		}
+
 		mayKeep := !f.Reselect && utf8.ValidString(form.Get(f.Name)) // A hidden field would corrupt UTF-16.
 		if f.Kind == "file" && mayKeep && len(q.Consents) > 0 {      // keep the upload, or the user would have to select the file again
 			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}
 		}
 	}
+}
+
+// noteCaution implements api.ClientConfig.Warn.
+func (v *request) noteCaution(c api.Caution) {
+	if !slices.Contains(v.cautions, c.Text) {
+		v.cautions = append(v.cautions, c.Text)
+	}
+}
+
+// shownField is the hidden field that holds a digest of each caution that the form shows.
+const shownField = "shown"
+
+// showCautions adds the cautions of a preview or a refusal to a form.
+func (v *request) showCautions(q *dialog) {
+	var digests, texts []string
+	for _, text := range v.cautions {
+		digests = append(digests, digest(text))
+		if q.Problem == nil || !strings.Contains(q.Problem.Detail, text) {
+			texts = append(texts, sentence(text))
+		}
+	}
+
+	if len(digests) > 0 {
+		q.Danger, q.Text = true, append(texts, q.Text...)
+		q.Fields = append(q.Fields, field{Name: shownField, Kind: "hidden", Value: strings.Join(digests, " ")})
+	}
+}
+
+// withCautions returns the page that follows a change, with the cautions that its form has not shown.
+func (v *request) withCautions(next *pageModel, form url.Values) *pageModel {
+	unseen := slices.DeleteFunc(v.cautions, func(text string) bool { return strings.Contains(form.Get(shownField), digest(text)) })
+	v.cautions = nil
+	if len(unseen) == 0 {
+		return next
+	}
+
+	warned := v.warned(v.T("The change was made, with warnings"), next.Redirect, unseen...)
+	if next.Redirect != "" {
+		return warned
+	}
+	next.Lead = strings.TrimSpace(warned.Lead + " " + next.Lead)
+	return next
 }

@@ -170,7 +170,7 @@ var views = []struct {
 	{"grant-add", "GET", "/console/new-grant?document=sales&to=user:ada", "", testCluster, 200},
 	{"grant-edit", "GET", "/console/grants/finance/edit", "", testCluster, 200},
 	{"grant-wrong", "POST", "/console/new-grant", "document=a&path=/b&to=anyone", testCluster, 422},
-	{"grant-first", "POST", "/console/new-grant", "document=Finance*&to=group:finance%0D%0Auser:%3Cb%3Eada", noGrants, 200},
+	{"grant-first", "POST", "/console/new-grant", "document=Finance*&to=group:finance%0D%0Auser:%3Cb%3Eada", firstGrantAsks, 409},
 	{"grant-remove", "GET", "/console/grants/finance/remove", "", testCluster, 200},
 	{"user-remove", "GET", "/console/users/ada/remove", "", testCluster, 200},
 	{"may-ask", "GET", "/console/people/may", "", testCluster, 200},
@@ -316,4 +316,12 @@ func checkMarkup(t *testing.T, page string) {
 	if !strings.Contains(page, "<h1") {
 		t.Error("the page has no <h1>, want one")
 	}
+}
+
+// firstGrantAsks returns a cluster that has a question about a new grant.
+func firstGrantAsks() fakeAPI {
+	question := api.Caution{Text: "this is the first grant of application default, so it admits only user:<b>ada", Ask: api.AskAlways}
+	return noGrants().with(fakeAPI{"PUT /v1/grants/finance": &api.Problem{
+		Status: http.StatusConflict, Code: api.CodeNeedsConsent, Detail: question.Text, Cautions: &[]api.Caution{question},
+	}})
 }

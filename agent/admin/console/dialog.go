@@ -124,9 +124,11 @@ func (c *console) serveChange(ch change, role string) http.HandlerFunc {
 			return
 		}
 		v.calls.key, v.calls.widen = form.Get("key"), form.Get(widenField) != ""
+		v.calls.consents = form.Get(string(api.CodeNeedsConsent)) != ""
 		next, err := ch.apply(v, form)
 		v.calls.key = ""
 		if err == nil {
+			next = v.withCautions(next, form)
 			if to, err := url.Parse(next.Redirect); err == nil && next.Redirect != "" {
 				q := to.Query()
 				if !q.Has("done") {
@@ -185,8 +187,7 @@ func (v *request) showDialogError(w http.ResponseWriter, ch change, form url.Val
 		return
 	}
 	q.refill(form)
-	s := v.dialogModel(q)
-	s.Code = http.StatusUnprocessableEntity
+	status := http.StatusUnprocessableEntity
 	var p *api.Problem
 	wrong, ofField := errors.AsType[*fieldError](err)
 	if ofField {
@@ -203,7 +204,7 @@ func (v *request) showDialogError(w http.ResponseWriter, ch change, form url.Val
 		v.fail(w, err)
 		return
 	default:
-		s.Code, q.Problem = p.Status, p
+		status, q.Problem = p.Status, p
 		v.askConsent(q, form)
 		if etag, ok := q.etag(); ok && etag != form.Get("etag") && p.Code == api.CodePrecondition {
 			// The API's advice is to read the object again, which refill has just done.
@@ -213,6 +214,9 @@ func (v *request) showDialogError(w http.ResponseWriter, ch change, form url.Val
 			q.Key = form.Get("key")
 		}
 	}
+
+	s := v.dialogModel(q)
+	s.Code = status
 	v.show(w, s)
 }
 
@@ -240,6 +244,7 @@ func (q *dialog) Opened(fold int) bool {
 }
 
 func (v *request) dialogModel(q *dialog) *pageModel {
+	v.showCautions(q)
 	if q.Key == "" {
 		b := make([]byte, 16)
 		if _, err := io.ReadFull(v.console.cfg.Rand, b); err != nil {

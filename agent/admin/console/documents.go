@@ -209,7 +209,7 @@ func describe(v *request, form url.Values) (*pageModel, error) {
 		change.Picture = &b
 	}
 	_, err := v.api.PutCatalogueEntry(v.ctx(), name, change, only)
-	return v.afterDocumentChange(name, at("portal")), err
+	return redirectTo(at("portal")), err
 }
 
 func removeDetailsDialog(v *request) (*dialog, error) {

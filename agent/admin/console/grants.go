@@ -170,17 +170,8 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := v.refuseLists("to", spec.To, g.To); err != nil {
-			return nil, err
-		}
 		spec.Application = g.Application
 		return v.saveGrant(name, spec, api.IfMatch(form.Get("etag")))
-	}
-	if err := v.refuseLists("to", spec.To, nil); err != nil {
-		return nil, err
-	}
-	if err := v.refusePattern(spec); err != nil {
-		return nil, err
 	}
 	known, err := v.knownApplications()
 	if err != nil {
@@ -194,9 +185,6 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	if form.Get("sure") == "" && !slices.ContainsFunc(all.Items, func(g api.Grant) bool { return g.Application == spec.Application }) {
-		return v.firstGrant(spec, form, known)
-	}
 	name := strings.TrimSpace(form.Get("name"))
 	if name == "" {
 		names := peer.NamesAfter(spec.Document+spec.Path, spec.Application)
@@ -206,92 +194,6 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 		name = names[max(0, slices.IndexFunc(names, free))]
 	}
 	return v.saveGrant(name, spec, api.IfAbsent())
-}
-
-// refusePattern returns an error for the pattern of a new grant if it is a list, or has a query or a fragment.
-func (v *request) refusePattern(spec api.GrantSpec) error {
-	name := "path"
-	if spec.Path == "" {
-		name = "document"
-	}
-
-	place := grant.Place{Document: spec.Document, Path: spec.Path}
-	if place.IsList() {
-		return &fieldError{name, v.T("This looks like a list, but a grant has one pattern. Add one grant for each folder or document. " +
-			"If a name really has that comma or space, write the wildcard ? instead.")}
-	}
-
-	beyond := place.BeyondPath()
-	if beyond == "" {
-		return nil
-	}
-	return &fieldError{name, v.T("The grant would match no request, because grants are not matched against %s. Remove that part. "+
-		"If a query parameter names the page, add it to door.document_patterns, and grant the document. "+
-		"One page cannot be reserved under a grant for the whole application.", beyond)}
-}
-
-// firstGrant requests confirmation of an application's first grant, and lists the documents that will become inaccessible.
-func (v *request) firstGrant(spec api.GrantSpec, form url.Values, known grant.Applications) (*pageModel, error) {
-	documents, err := api.All(v.ctx(), v.api.Documents)
-	if err != nil {
-		return nil, err
-	}
-	var keys []string
-	for _, d := range documents.Items {
-		keys = append(keys, d.Key)
-	}
-	q := &dialog{
-		Title: v.T("Restrict access to the application %s?", spec.Application), Do: v.T("Grant and restrict access"), Danger: true,
-		Back: at("people"),
-		Text: []string{v.T("This is the application's first grant. From now on, only users with a grant have access: %s.",
-			strings.Join(spec.To, ", ")), v.closes(grant.Closed(spec.Application, spec.Document, keys, known.Named))},
-		Command: command(grantCommand(spec)...),
-		Fields:  []field{{Name: "sure", Kind: "hidden", Value: "yes"}},
-	}
-	switch {
-	case spec.Document != "" && spec.Document != "*", grant.OpensOtherPaths(spec):
-		q.Text = append(q.Text, v.T("The grant also opens every address that names no document and no granted path."))
-	case spec.Path != "" && slices.Contains(spec.To, fsm.ToAnyone):
-		q.Text = []string{v.T("This is the application's first grant. Until you add a grant for its users, they are refused at all "+
-			"addresses except %s.", spec.Path)}
-	}
-	for _, name := range []string{"document", "path", "reach", "to", "name", "application"} {
-		q.Fields = append(q.Fields, field{Name: name, Kind: "hidden", Value: form.Get(name)})
-	}
-	return v.dialogModel(q), nil
-}
-
-// closes returns the sentence that lists the documents that will become inaccessible.
-func (v *request) closes(documents []string) string {
-	const most = 10
-	switch more := len(documents) - most; {
-	case len(documents) == 0:
-		return v.T("Until you add more grants, no one can open other documents in this application. Open connections are interrupted once.")
-	case more > 0:
-		return v.T("Until you add more grants, no one can open these documents: %s, and %s more. "+
-			"Open connections are interrupted once.", strings.Join(documents[:most], ", "), v.Number(more))
-	}
-	return v.T("Until you add more grants, no one can open these documents: %s. Open connections are interrupted once.",
-		strings.Join(documents, ", "))
-}
-
-func grantCommand(spec api.GrantSpec) []string {
-	out := []string{"usher", "grant", "add"}
-	if spec.Application == fsm.DefaultApplication {
-		spec.Application = ""
-	}
-	for _, f := range [][2]string{{"--document", spec.Document}, {"--path", spec.Path}, {"--application", spec.Application}} {
-		if f[1] != "" {
-			out = append(out, f[0], f[1])
-		}
-	}
-	if spec.Reach == fsm.ReachApplication {
-		out = append(out, "--reach", spec.Reach)
-	}
-	for _, to := range spec.To {
-		out = append(out, "--to", to)
-	}
-	return out
 }
 
 func removeGrantDialog(v *request) (*dialog, error) {

@@ -263,15 +263,12 @@ func removeLicenseDialog(v *request) (*dialog, error) {
 	if err != nil {
 		return nil, err
 	}
-	required, err := v.api.Setting(v.ctx(), "license.required")
-	if err != nil {
-		return nil, err
+
+	text := []string{v.T("Download the license file first if you might need it again.")}
+	_, _ = v.api.RemoveLicense(v.ctx(), api.Preview()) // The change itself reports any error.
+	if len(v.cautions) == 0 {
+		text = slices.Insert(text, 0, v.T("Without a license, the number of users and active nodes is unlimited."))
 	}
-	then := v.T("Without a license, the number of users and active nodes is unlimited.")
-	if required.Value == "true" {
-		then = v.T("New sessions will be refused, because license.required is set.")
-	}
-	text := []string{then, v.T("Download the license file first if you might need it again.")}
 	if f, err := v.api.LicenseFile(v.ctx()); err != nil {
 		return nil, err
 	} else if f.Serial+f.Control != "" { // The file does not contain them.

@@ -326,7 +326,7 @@ func drainEngineDialog(v *request) (*dialog, error) {
 		return nil, err
 	}
 	q := &dialog{
-		Title: v.T("Drain engine %s on %s?", e.Name, e.Node.Name), Text: []string{v.T("New sessions will go to other engines.")},
+		Title:   v.T("Drain engine %s on %s?", e.Name, e.Node.Name),
 		Fields:  []field{{Name: "reason", Label: v.T("Reason"), Hint: v.T("Engine upgrade")}},
 		Command: engineCommand("drain", e), Do: v.T("Drain"), Back: at("nodes", e.Node.Name),
 	}
@@ -334,6 +334,10 @@ func drainEngineDialog(v *request) (*dialog, error) {
 		q.Title = v.T("Drain %s?", e.Name)
 	}
 
+	_, _ = v.api.DrainEngine(v.ctx(), e.ID, api.StateChange{}, api.Preview()) // The change itself reports any error.
+	if len(v.cautions) == 0 {
+		q.Text = []string{v.T("New sessions will go to other engines.")}
+	}
 	if len(e.SameServer) > 0 {
 		q.Text = append(q.Text, v.T("The same server still takes users as %s. Drain that too before you stop it.", v.Some(e.SameServer)))
 	}

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -134,10 +133,6 @@ func drainDialog(v *request) (*dialog, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := v.api.Nodes(v.ctx(), api.Page(api.MaxPage, ""))
-	if err != nil {
-		return nil, err
-	}
 
 	q := &dialog{
 		Title: v.T("Drain %s?", n.Name), Command: command("usher", "node", "drain", n.Name), Back: at("nodes", n.Name),
@@ -152,10 +147,9 @@ func drainDialog(v *request) (*dialog, error) {
 		},
 	}
 
-	others := safeguard.OtherNodes(all.Items, n.ID)
-	q.Text = []string{v.T("New sessions will go to %s.", v.Some(others))}
-	if len(others) == 0 {
-		q.Danger, q.Text = true, []string{v.T("No other node is available. New sessions will be refused until you activate one.")}
+	_, _ = v.api.Drain(v.ctx(), n.Name, api.StateChange{}, api.Preview()) // The change itself reports any error.
+	if len(v.cautions) == 0 {
+		q.Text = []string{v.T("New sessions will go to other nodes.")}
 	}
 	if s := n.OwnSessions(); s > 0 {
 		q.Text = append(q.Text, v.Count(s, "The open session continues until it ends.", "The %s open sessions continue until they end."))

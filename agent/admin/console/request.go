@@ -31,6 +31,8 @@ type request struct {
 	Cluster api.Status    // empty for callers with a scoped token
 	Alarms  []api.Warning // neither acknowledged nor silenced; empty for callers with a scoped token
 
+	cautions []string // what the API has said about this request's changes and previews
+
 	Live   bool               // whether the page updates live
 	nodes  map[peer.ID]string // cache of node names
 	tokens map[string]string  // cache of token names, by ID
@@ -41,7 +43,7 @@ func (c *console) begin(w http.ResponseWriter, r *http.Request) *request {
 	v := &request{Locale: locale.InLanguageOf(r, c.cfg.Now()), console: c, r: r}
 	v.calls = &apiTransport{api: c.cfg.API, browser: r, cookies: func(line string) { w.Header().Add("Set-Cookie", line) }}
 	// The address is valid, so NewClient cannot fail.
-	v.api, _ = api.NewClient(api.ClientConfig{Address: "http://localhost", Transport: v.calls, UserAgent: r.UserAgent()})
+	v.api, _ = api.NewClient(api.ClientConfig{Address: "http://localhost", Transport: v.calls, UserAgent: r.UserAgent(), Warn: v.noteCaution})
 	return v
 }
 
@@ -211,6 +213,7 @@ type apiTransport struct {
 	kept      cachedList // the last cached list that the page read, if any; its expiry paces live updates
 	key       string     // idempotency key for the next change
 	widen     bool       // the user has agreed that this change widens access
+	consents  bool       // the user has agreed to the API's questions about this change
 }
 
 // cachedList identifies a list that the API collects from all nodes and caches. The first request after the cache expires triggers a
@@ -266,6 +269,10 @@ func (c *apiTransport) serve(r *http.Request) *responseRecorder {
 		if c.widen {
 			in.Header.Set(api.HeaderWiden, api.WidenAllow)
 		}
+		if !c.consents {
+			in.Header.Set(api.HeaderAsk, "true")
+		}
+		in.Header["Accept-Language"] = c.browser.Header["Accept-Language"]
 		if c.key != "" {
 			in.Header.Set("Idempotency-Key", c.key)
 		}

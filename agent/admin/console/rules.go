@@ -105,14 +105,11 @@ func putRule(v *request, form url.Values) (*pageModel, error) {
 	} else if was, err = v.api.Rule(v.ctx(), name); err != nil {
 		return nil, err
 	}
-	rule, err := v.api.PutRule(v.ctx(), name, api.RuleSpec{
+	_, err = v.api.PutRule(v.ctx(), name, api.RuleSpec{
 		Action: form.Get("action"), Resource: form.Get("resource"), Condition: edited(was.Condition, form.Get("condition")),
 		Priority: &priority, Comment: form.Get("comment"),
 	}, only)
-	if err != nil || rule.Action == api.RuleRuns {
-		return redirectTo(at("rules")), err
-	}
-	return v.afterDocumentChange(rule.Resource, at("rules")), nil
+	return redirectTo(at("rules")), err
 }
 
 // tryRule previews which engines or nodes a rule would allow, without saving it.

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -204,14 +203,8 @@ func putTask(v *request, form url.Values) (*pageModel, error) {
 		return v.previewTask(t, form, !try)
 	}
 
-	if _, err = v.api.PutTask(v.ctx(), name, t, only); err != nil || t.Program == "" {
-		return redirectTo(at("tasks", name)), err
-	}
-	libraries, _ := api.All(v.ctx(), v.api.Libraries) // The task is saved, so a user who may not list them only misses the note.
-	if effect := safeguard.EffectOnPeople(t.Writes, libraries.Items); effect != "" {
-		return v.warned(v.T("The task %s is saved", name), at("tasks", name), effect), nil
-	}
-	return redirectTo(at("tasks", name)), nil
+	_, err = v.api.PutTask(v.ctx(), name, t, only)
+	return redirectTo(at("tasks", name)), err
 }
 
 // timing returns a digest of the fields that determine when a task runs.

@@ -354,10 +354,6 @@ func useProviderDialog(v *request) (*dialog, error) {
 
 func useProvider(v *request, form url.Values) (*pageModel, error) {
 	use := api.ProviderUse{URL: strings.TrimSpace(form.Get("url"))}
-	if err := v.confirmSignInHost(form, use.URL); err != nil {
-		return nil, err
-	}
-
 	got, err := v.api.UseProvider(v.ctx(), v.r.PathValue("provider"), use, sparingPages(form)...)
 	if err != nil {
 		return nil, err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/agent/node"
@@ -44,7 +45,7 @@ func (h *handlers) licenseRoutes() []rest.Route {
 		rest.ShowRoute("/v1/license", fsm.RoleViewer, "Show the license and its usage",
 			showLicense, rest.WithFallback, rest.WithTables(seats)),
 		rest.WriteRoute(http.MethodPut, "/v1/license", fsm.KindApplyLicense, "Apply a license", h.applyLicense, rest.WithCondition),
-		rest.WriteRoute(http.MethodDelete, "/v1/license", fsm.KindApplyLicense, "Remove the license", removeLicense, rest.WithCondition),
+		rest.WriteRoute(http.MethodDelete, "/v1/license", fsm.KindApplyLicense, "Remove the license", removeLicense, rest.WithPreview, rest.WithCondition),
 		rest.ActionRoute(http.MethodPost, "/v1/license/check", fsm.RoleLicense, "Preview what a license would change, without applying it",
 			h.checkLicense),
 		rest.ListRoute("/v1/license/history", fsm.RoleViewer, "List the licenses that were applied, newest first",
@@ -247,6 +248,7 @@ func (h *handlers) sealLicense(c *rest.Call, v fsm.View, o parsedLicense) (keyID
 }
 
 func removeLicense(c *rest.Call, _ api.Nothing) (api.License, error) {
+	c.Caution(safeguard.LicenseRemoval(c.Locale(), c.Backend().View())...)
 	if _, err := c.Propose(&fsm.ApplyLicense{If: c.Condition.Match}); err != nil {
 		return api.License{}, err
 	}

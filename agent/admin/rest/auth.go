@@ -451,7 +451,7 @@ func Whoami(c *Call) (api.Whoami, error) {
 	}
 	out := api.Whoami{
 		Kind: kind, ID: c.Caller.ID, Name: c.Caller.Name, Role: string(c.Caller.Role), Rule: c.Caller.Rule, Expires: c.Caller.Expires,
-		Node: RefOf(v, c.Self()),
+		Node: RefOf(v, c.Self()), AgentLevel: fsm.FeatureLevel,
 	}
 	if s := c.Caller.Scope; s != nil {
 		out.Documents, out.Tags, out.Tasks = s.Documents, s.Tags, s.Tasks

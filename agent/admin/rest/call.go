@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"net/http"
 	"net/url"
@@ -46,6 +47,7 @@ type Call struct {
 	Stale     bool          // no quorum has confirmed View
 	Age       time.Duration // maximum age of the response's data
 	Condition Precondition
+	cautions  []api.Caution // see Caution
 
 	// AccessChanges holds the summaries of the request's command that its handler has computed, by application. One can take seconds, so
 	// the prediction of endings reuses them.
@@ -103,11 +105,18 @@ func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
 // Respond writes the result of a JSON handler as the response.
 func (c *Call) Respond(out api.Answer, err error) {
+	if errors.Is(err, errPreviewed) {
+		out, err = &api.Nothing{}, nil
+	}
 	if err != nil {
 		c.Fail(err)
 		return
 	}
+
 	m := out.Metadata()
+	if len(c.cautions) > 0 {
+		m.Cautions = &c.cautions
+	}
 	m.Stale, m.Age = c.Stale, api.Duration(c.Age.Round(time.Second))
 	if row, ok := out.(interface{ RowEtag() string }); ok && row.RowEtag() != "" {
 		etag := `"` + row.RowEtag() + `"`

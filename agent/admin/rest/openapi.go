@@ -134,6 +134,7 @@ func (d *describer) parameters(r Route) []object {
 	}
 	if r.Kind != 0 {
 		shared(api.HeaderIdempotency, "header", "a repeated request with the same key gets the result of the first")
+		shared(api.HeaderAsk, "header", "refuse the change if one of its cautions is a question")
 	}
 	if slices.Contains(accessKinds, r.Kind) {
 		shared(api.HeaderWiden, "header",

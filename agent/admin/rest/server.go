@@ -58,7 +58,8 @@ type Config struct {
 	Console    func(api http.Handler) http.Handler
 	Endings    func(*Call, fsm.View, []fsm.Command) api.Endings // predicts what commands end; may be nil
 	Removal    func(*Call, fsm.View, []fsm.Command) api.Removal // predicts what commands take out of the cluster; may be nil
-	Opened     <-chan struct{}                                  // see admin.Config
+	TLSPort    int
+	Opened     <-chan struct{} // see admin.Config
 	Now        func() time.Time
 	Log        zerolog.Logger
 	Registerer prometheus.Registerer

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
@@ -207,8 +208,8 @@ func (c *Call) ProposeWidening(cmd fsm.Command, widens []api.Widening) (fsm.Resu
 // which the commands widen access. All of these need the caller's explicit consent, because they are easy to overlook in a large
 // change.
 func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, widens []api.Widening) error {
-	if err := refuseWidening(widens, nil, cmp.Or(c.Request.Header.Get(api.HeaderWiden), api.WidenNever)); err != nil {
-		return err
+	if refusal := refuseWidening(widens, nil, cmp.Or(c.Request.Header.Get(api.HeaderWiden), api.WidenNever)); refusal != nil {
+		return refusal
 	}
 	if err := c.GuardFiles(commands...); err != nil {
 		return err
@@ -280,15 +281,15 @@ var accessKinds = []fsm.Kind{
 	fsm.KindPutGrant, fsm.KindRemoveGrant, fsm.KindPutRule, fsm.KindRemoveRule, fsm.KindRemoveUser, fsm.KindCommitTransaction,
 }
 
-// accessChange returns the settings and the application that a command names. ok is false if it cannot widen access.
+// accessChange returns the settings and the application that a command names. ok is false if it needs no trial.
 func accessChange(cmd fsm.Command) (settings []string, application string, ok bool) {
 	switch cmd := cmd.(type) {
 	case *fsm.SetSetting:
-		return []string{cmd.Key}, "", grant.Restricts(cmd.Key)
+		return []string{cmd.Key}, "", safeguard.Compares(cmd.Key)
 	case *fsm.UnsetSetting:
-		return []string{cmd.Key}, "", grant.Restricts(cmd.Key)
+		return []string{cmd.Key}, "", safeguard.Compares(cmd.Key)
 	case *fsm.ImportSettings:
-		return keysOfPairs(cmd.Pairs), "", cmd.Reset || slices.ContainsFunc(keysOfPairs(cmd.Pairs), grant.Restricts)
+		return keysOfPairs(cmd.Pairs), "", cmd.Reset || slices.ContainsFunc(keysOfPairs(cmd.Pairs), safeguard.Compares)
 	case *fsm.PutApplication:
 		return keysOfPairs(cmd.Application.Settings), cmd.Application.Name, true
 	case *fsm.RemoveApplication:
@@ -301,8 +302,8 @@ func accessChange(cmd fsm.Command) (settings []string, application string, ok bo
 
 func keysOfPairs(pairs []fsm.Pair) []string { return slices.Collect(maps.Keys(MapOf(pairs))) }
 
-// guardAccess runs before a command is proposed. It closes the protected engines that an application is about to lose, and
-// returns a problem if the command would still widen access without the caller's consent: see api.HeaderWiden.
+// guardAccess tries a command before it is proposed. It notes the cautions, closes the protected engines that an application is about to
+// lose, and returns a problem if the command would still widen access without the caller's consent: see api.HeaderWiden.
 func (c *Call) guardAccess(cmd fsm.Command, widens []api.Widening) error {
 	named, application, ok := accessChange(cmd)
 	if !ok {
@@ -338,12 +339,16 @@ func (c *Call) guardAccess(cmd fsm.Command, widens []api.Widening) error {
 			after, closing = closed, set
 		}
 	}
-	if err := refuseWidening(append(grant.Widened(before, after), widens...), named, consent); err != nil || closing == nil {
+
+	trial := c.Trial(before, after)
+	c.Caution(trial.Cautions()...)
+	if refusal := refuseWidening(append(trial.Widenings(), widens...), named, consent); refusal != nil && !c.isPreview() {
+		return c.withCautions(refusal, cmd)
+	}
+	if err := c.announce(cmd); err != nil || closing == nil {
 		return err
 	}
-	if err := c.announce(cmd); err != nil {
-		return err
-	}
+
 	// Close the engines first, so that they are never exposed. Closing has no effect while the application still owns those engines.
 	_, err = c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), fsm.Proposal{
 		Known: before.Revision(), Actor: c.Caller.Actor(c.Self()), Command: closing,
@@ -353,7 +358,7 @@ func (c *Call) guardAccess(cmd fsm.Command, widens []api.Widening) error {
 
 // refuseWidening returns a problem that lists the ways in which a change widens access, or nil if there are none or the caller has
 // consented to all of them. named holds the settings that the request names, and consent is the value of api.HeaderWiden.
-func refuseWidening(all []api.Widening, named []string, consent string) error {
+func refuseWidening(all []api.Widening, named []string, consent string) *api.Problem {
 	const limit = 20 // maximum number of widenings in the error, because clients limit the size of an error response
 	var sideEffects, purposes []api.Widening
 	for _, w := range all {

@@ -5,19 +5,64 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestOnlyProgramsThatAffectPeoplesChangesGetANote(t *testing.T) {
-	libraries := []api.Library{{Name: "output"}, {Name: "share"}}
-	if got := EffectOnPeople(nil, libraries); got != "" {
-		t.Errorf("without a writable library, the note is %q, want none", got)
+// expectCaution checks that there is one caution with a text, or none if want is empty.
+func expectCaution(t *testing.T, name string, got []api.Caution, want string) {
+	t.Helper()
+	if want == "" && len(got) > 0 || want != "" && (len(got) != 1 || !strings.Contains(got[0].Text, want)) {
+		t.Errorf("%s: the cautions are %v, want %q", name, got, want)
 	}
+}
+
+func TestOnlyProgramsThatAffectPeoplesChangesGetANote(t *testing.T) {
+	libraries := []*fsm.Library{{Name: "output"}, {Name: "share"}}
+	expectCaution(t, "without a writable library", EffectOnPeople(locale.Locale{}, "load", nil, libraries), "")
 
 	libraries[1].Mode = fsm.ModeFolder
 	for writes, want := range map[string]string{"": "holds back", "output/* share/a": "undoes", "output/*": "", "direct": "", "none": ""} {
-		if got := EffectOnPeople(strings.Fields(writes), libraries); !strings.Contains(got, want) || want == "" && got != "" {
-			t.Errorf("with --writes %q, the note is %q, want %q", writes, got, want)
-		}
+		expectCaution(t, "--writes "+writes, EffectOnPeople(locale.Locale{}, "load", strings.Fields(writes), libraries), want)
 	}
+}
+
+func TestDrainNamesTheApplicationsThatLoseTheirLastEngine(t *testing.T) {
+	engine := func(name string) api.Engine { return api.Engine{Name: name, Application: name, Health: peer.Healthy} }
+	shared := engine("crm")
+	shared.Shared = true
+	cluster := func(change func(second *api.Node)) []api.Node {
+		nodes := []api.Node{
+			{ID: "n1", Engines: []api.Engine{engine("wiki"), shared}, Forwards: []string{"crm"}},
+			{ID: "n2", Engines: []api.Engine{engine("wiki"), engine("pay")}, Forwards: []string{"crm"}},
+		}
+		for i := range nodes {
+			nodes[i].State, nodes[i].Status = peer.StateActive, peer.StatusAlive
+		}
+		change(&nodes[1])
+		return nodes
+	}
+	same := func(*api.Node) {}
+
+	for name, tt := range map[string]struct {
+		change       func(second *api.Node)
+		node         peer.ID
+		engine, want string
+	}{
+		"every application has another engine": {same, "n1", "", ""},
+		"one application is only there":        {same, "n2", "", "active: pay"},
+		"another engine of that node":          {same, "n2", "wiki", ""},
+		"the only engine":                      {same, "n2", "pay", "active: pay"},
+		"a shared engine has no other route":   {func(n *api.Node) { n.Forwards = nil }, "n1", "", "active: crm"},
+		"a shared engine itself":               {same, "n2", "crm", "active: crm"},
+		"the other node has failed":            {func(n *api.Node) { n.Status = peer.StatusFailed }, "n1", "", "active: crm, wiki"},
+		"the other engine is unhealthy":        {func(n *api.Node) { n.Engines[0].Health = peer.Unhealthy }, "n1", "", "active: wiki"},
+		"the other engine is draining":         {func(n *api.Node) { n.Engines[0].State = peer.StateDraining }, "n1", "", "active: wiki"},
+		"the node is draining already":         {func(n *api.Node) { n.State = peer.StateDraining }, "n2", "", ""},
+	} {
+		expectCaution(t, name, LastEngines(locale.Locale{}, cluster(tt.change), tt.node, tt.engine, false), tt.want)
+	}
+
+	expectCaution(t, "with a scope", LastEngines(locale.Locale{}, cluster(same), "n2", "", true), "an application loses")
 }

@@ -38,7 +38,7 @@ func (h *handlers) applicationRoutes() []rest.Route {
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", h.putApplication,
 			rest.WithCondition, rest.WithQuery("accept", "store it despite these problems: engine_unreachable, exceeds_license, or both")),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the "+
-			"default application, but protected engines are closed", removeApplication, rest.WithCondition),
+			"default application, but protected engines are closed", removeApplication, rest.WithCondition, rest.WithPreview),
 		rest.InternalRoute(http.MethodPost, tryEnginesPath, "Connect from this node to engine URLs", h.internalTryEngines),
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
@@ -35,6 +36,15 @@ func (h *handlers) listDocuments(c *rest.Call, v fsm.View, q rest.FindRequest) (
 	}, func(d *api.Document) api.Document { return describeDocument(c, v, *d) })
 	out.Missing = missing
 	return out, err
+}
+
+// DocumentKeys returns the keys of the documents that the caller may see.
+func (d Deps) DocumentKeys(c *rest.Call, v fsm.View) (keys []string) {
+	all, _ := (&handlers{Deps: d}).documents(c, v)
+	for _, document := range all {
+		keys = append(keys, document.Key)
+	}
+	return keys
 }
 
 // documents returns the documents that the caller may see, sorted by key. They must not be modified. It also returns the nodes
@@ -188,6 +198,8 @@ func putCatalogueEntry(c *rest.Call, in api.CatalogueChange) (api.CatalogueEntry
 		return api.CatalogueEntry{}, rest.Invalid(
 			fmt.Sprintf("the picture has %d bytes, but the limit is %d KiB", len(row.Picture), fsm.MaxPictureBytes>>10), "use a smaller one")
 	}
+
+	c.Caution(safeguard.UselessEntry(c.Locale(), v, document)...)
 	if _, err := c.Propose(&fsm.PutCatalogueEntry{Entry: row, KeepPicture: in.Picture == nil, If: c.Condition.Match}); err != nil {
 		return api.CatalogueEntry{}, err
 	}

@@ -27,8 +27,9 @@ type EngineReviewer struct {
 
 // EngineReview is the expected effect of a change on the engines that applications define.
 type EngineReview struct {
-	Checks []api.EngineCheck
-	Doubts []*api.Problem // reasons against the change that the caller may accept
+	Checks   []api.EngineCheck
+	Doubts   []*api.Problem // reasons against the change that the caller may accept
+	Cautions []api.Caution
 }
 
 // nodeTrial is one node's part of a review.
@@ -52,6 +53,8 @@ func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out Engine
 	if err := checkSharedNames(c, r.Overview.State(before), after); err != nil {
 		return out, err
 	}
+	out.Cautions = c.Trial(before, after).RemovedEngines(r.Overview.State(before).Nodes())
+
 	var gaining []string
 	for _, t := range r.tryAll(c, before, after, changed) {
 		if t.refusal != "" {
@@ -219,9 +222,6 @@ func (h *handlers) reviewEngines(c *rest.Call, v fsm.View, put *fsm.PutApplicati
 			return nil, rest.Malformed(fmt.Sprintf("accept=%s is unknown", excerpt.Of(code, 64)), "use engine_unreachable or exceeds_license")
 		}
 	}
-	if len(put.Application.EngineURLs) == 0 {
-		return nil, nil
-	}
 	after, rejection := v.Preview(put)
 	if rejection != nil {
 		return nil, nil //nolint:nilerr // the state machine will reject and audit it, or return the result of a repeated request
@@ -232,5 +232,7 @@ func (h *handlers) reviewEngines(c *rest.Call, v fsm.View, put *fsm.PutApplicati
 			return nil, doubt
 		}
 	}
+
+	c.Caution(review.Cautions...)
 	return review.Checks, err
 }

@@ -55,7 +55,7 @@ func (h *handlers) portProblems(c *rest.Call, v fsm.View, a *fsm.Application) (o
 }
 
 // needsHTTPS reports whether no one can sign in to an application until it has door.https. That is certain only if the doors serve the
-// sign-in host, because otherwise a proxy that door.trusted_networks lacks may serve both.
+// sign-in host, or have done so, because otherwise a proxy that door.trusted_networks lacks may serve both.
 func (h *handlers) needsHTTPS(v fsm.View, a *fsm.Application) bool {
 	return h.TLSPort == 0 && projection.SignInLacksHTTPS(v, a) && projection.ServesSignInHost(v, a)
 }

@@ -21,6 +21,15 @@ type Applications struct {
 	DefaultUnused bool
 }
 
+// ApplicationsOf returns the applications of a state.
+func ApplicationsOf(v fsm.View) Applications {
+	out := Applications{DefaultUnused: DefaultUnused(v)}
+	for _, a := range v.Applications() {
+		out.Named = append(out.Named, a.Name)
+	}
+	return out
+}
+
 // ApplicationsIn reads the API's list of applications.
 func ApplicationsIn(all []api.ApplicationStatus) (out Applications) {
 	for _, a := range all {

@@ -168,13 +168,20 @@ func (p Place) IsList() bool {
 	return contains("*,")
 }
 
-// ListAdvice explains why a new grant is refused if its pattern is a list, and what to do instead. It returns "" for other patterns.
+// ListAdvice explains why a pattern that is a list or a regular expression protects nothing, and what to do instead. It returns "" for
+// other patterns.
 func ListAdvice(p Place) (why, next string) {
-	if !p.IsList() {
+	pattern := p.Document + p.Path
+	contains := func(syntax string) bool { return strings.Contains(pattern, syntax) }
+	switch {
+	case p.IsList() || contains(",/"):
+		why = fmt.Sprintf("%q looks like a list, but a grant has one pattern", pattern)
+	case slices.ContainsFunc([]string{"/.*", "|", "{"}, contains):
+		why = fmt.Sprintf("%q looks like a regular expression, but only * and ? are wildcards", pattern)
+	default:
 		return "", ""
 	}
-	return fmt.Sprintf("%q looks like a list, but a grant has one pattern, so it would protect nothing", p.Document+p.Path),
-		"add one grant for each folder or document; if a name really has that comma or space, write the wildcard ? instead"
+	return why, "add one grant for each folder or document; if a name really has such a character, write the wildcard ? instead"
 }
 
 // BeyondPath returns the query or the fragment that a pattern has, such as ?title=Salaries, or "". Grants are matched against neither. A

@@ -18,9 +18,7 @@ func germanConsoleSettings() map[string]string {
 		"Sessions of the application %s.": "Sitzungen der Anwendung %s.",
 		"unavailable":                     "nicht verfügbar",
 
-		"Certificate added":                  "Zertifikat hinzugefügt",
-		"Replace the automatic certificates": "Die automatischen Zertifikate ersetzen",
-		"This replaces the automatic certificates of %s, so their users must trust %s. To continue, select the files again.": "Dies ersetzt die automatischen Zertifikate von %s, sodass deren Benutzer %s vertrauen müssen. Um fortzufahren, wählen Sie die Dateien erneut aus.",
+		"Certificate added":                     "Zertifikat hinzugefügt",
 		"Add certificate":                       "Zertifikat hinzufügen",
 		"Certificate":                           "Zertifikat",
 		"Certificate (PEM or PFX)":              "Zertifikat (PEM oder PFX)",

@@ -10,13 +10,10 @@ func germanConsoleUsers() map[string]string {
 		"%s, if also %s":                 "%s, falls auch %s",
 		"This address cannot be checked": "Diese Adresse kann nicht geprüft werden",
 		"Choose an application":          "Anwendung auswählen",
-		"The change has no effect":       "Die Änderung hat keine Wirkung",
 		"Users (sum of all nodes)":       "Benutzer (Summe aller Knoten)",
 
 		"%s (varies by document or path)":           "%s (je nach Dokument oder Pfad)",
 		"%s, unless a rule or setting refuses them": "%s, sofern keine Regel oder Einstellung sie abweist",
-		"The name %s refers to the application default, which has no engine. Write it as %s": "" +
-			"Der Name %s gehört zur Anwendung default, die keine Engine hat. Schreiben Sie ihn als %s",
 
 		"anonymous users":                    "anonyme Benutzer",
 		"Limit to apps":                      "Auf Apps beschränken",
@@ -54,13 +51,6 @@ func germanConsoleUsers() map[string]string {
 			"Der Benutzer hat die Rolle %s, weil sign_in.roles auch den Eintrag %s enthält.",
 		"Users sign in with the provider %s now. This change signs everyone out.": "" +
 			"Die Benutzer melden sich derzeit über den Anbieter %s an. Diese Änderung meldet alle ab.",
-		"The grant would match no request, because grants are not matched against %s. Remove that part. " +
-			"If a query parameter names the page, add it to door.document_patterns, and grant the document. " +
-			"One page cannot be reserved under a grant for the whole application.": "" +
-			"Die Berechtigung würde auf keine Anfrage passen, weil Berechtigungen nicht mit %s verglichen werden. " +
-			"Entfernen Sie diesen Teil. Wenn ein Abfrageparameter die Seite benennt, nehmen Sie ihn in door.document_patterns auf " +
-			"und geben Sie das Dokument frei. Unter einer Berechtigung für die ganze Anwendung " +
-			"lässt sich keine einzelne Seite reservieren.",
 
 		"App or document":                        "App oder Dokument",
 		"A grant for paths opens":                "Eine Berechtigung für Pfade öffnet",
@@ -89,9 +79,6 @@ func germanConsoleUsers() map[string]string {
 			"%s wäre ein einziger Name. Geben Sie jeden Namen in einer eigenen Zeile und ohne Kommas ein.",
 		"The user may hold these tokens, which stay valid until you revoke them: %s": "" +
 			"Der Benutzer besitzt möglicherweise diese Token, die gültig bleiben, bis Sie sie widerrufen: %s",
-		"This is the application's first grant. Until you add a grant for its users, they are refused at all addresses except %s.": "" +
-			"Dies ist die erste Berechtigung der Anwendung. Bis Sie eine Berechtigung für ihre Benutzer hinzufügen, werden diese an allen " +
-			"Adressen außer %s abgewiesen.",
 
 		"%d active":                "%d aktiv",
 		"%d allowed":               "%d erlaubt",
@@ -163,7 +150,6 @@ func germanConsoleUsers() map[string]string {
 		"Free":                                   "Frei",
 		"Grant":                                  "Berechtigung",
 		"Grant access":                           "Zugriff gewähren",
-		"Grant and restrict access":              "Erteilen und Zugriff beschränken",
 		"Grants":                                 "Berechtigungen",
 		"Group, user or document":                "Gruppe, Benutzer oder Dokument",
 		"Groups":                                 "Gruppen",
@@ -227,7 +213,6 @@ func germanConsoleUsers() map[string]string {
 		"Remove the license?":                      "Lizenz entfernen?",
 		"Remove the portal details of %s?":         "Portal-Details von %s entfernen?",
 		"Remove the provider %s?":                  "Anbieter %s entfernen?",
-		"Restrict access to the application %s?":   "Zugriff auf die Anwendung %s beschränken?",
 		"Revoke":                                   "Widerrufen",
 		"Revoke access to %s from %s?":             "Zugriff auf %s für %s entziehen?",
 		"Revoke the token %s?":                     "Token %s widerrufen?",
@@ -326,7 +311,6 @@ func germanConsoleUsers() map[string]string {
 		"Leave empty to use the directory's default.":                                                                                                                                         "Leer lassen, um die Vorgabe des Verzeichnisses zu verwenden.",
 		"Must match the issuer in the provider's tokens.":                                                                                                                                     "Muss dem Issuer in den Token des Anbieters entsprechen.",
 		"Names separated by commas; you can use the wildcards * and ?. Leave empty for all.":                                                                                                  "Namen, durch Kommas getrennt; die Platzhalter * und ? sind erlaubt. Leer lassen für alle.",
-		"New sessions will be refused, because license.required is set.":                                                                                                                      "Neue Sitzungen werden dann abgelehnt, weil license.required gesetzt ist.",
 		"No API tokens. Clients such as Prometheus need one.":                                                                                                                                 "Keine API-Token. Clients wie Prometheus benötigen eines.",
 		"No documents have custom details. The portal shows the document names that it finds in tasks, libraries and engines.":                                                                "Kein Dokument hat eigene Details. Das Portal zeigt die Dokumentnamen aus Aufgaben, Bibliotheken und Engines.",
 		"No grant is needed: anyone with access to the application %s can open everything in it.":                                                                                             "Keine Berechtigung nötig: Wer Zugriff auf die Anwendung %s hat, kann dort alles öffnen.",
@@ -373,12 +357,8 @@ func germanConsoleUsers() map[string]string {
 		"The token is shown only once. Until it expires, anyone who has it has the permissions of its role.":                                                                                  "Das Token wird nur einmal angezeigt. Wer es besitzt, hat bis zum Ablauf die Rechte der Rolle.",
 		"The user's selections and unsaved work will be lost, because only the current engine has them. The next request goes to the new engine.":                                             "Auswahl und ungespeicherte Änderungen des Benutzers gehen verloren, da nur die bisherige Engine sie kennt. Die nächste Anfrage geht an die neue Engine.",
 		"These users lose access within two seconds, even to open documents, unless another grant applies.":                                                                                   "Diese Benutzer verlieren binnen zwei Sekunden den Zugriff, auch auf offene Dokumente, sofern keine andere Berechtigung gilt.",
-		"This is the application's first grant. From now on, only users with a grant have access: %s.":                                                                                        "Dies ist die erste Berechtigung der Anwendung. Ab jetzt haben nur berechtigte Benutzer Zugriff: %s.",
 		"This page keeps your input. Sign in again, then come back to this tab and send it.":                                                                                                  "Diese Seite bewahrt Ihre Eingaben auf. Melden Sie sich neu an, kehren Sie dann zu diesem Tab zurück und senden Sie sie.",
 		"This redirect URI must also be registered with the provider: %s":                                                                                                                     "Auch diese Redirect-URI muss beim Anbieter registriert sein: %s",
-		"Until you add more grants, no one can open other documents in this application. Open connections are interrupted once.":                                                              "Ohne weitere Berechtigungen kann niemand andere Dokumente dieser Anwendung öffnen. Offene Verbindungen werden einmalig getrennt.",
-		"Until you add more grants, no one can open these documents: %s, and %s more. Open connections are interrupted once.":                                                                 "Ohne weitere Berechtigungen kann niemand diese Dokumente öffnen: %s und %s weitere. Offene Verbindungen werden einmalig getrennt.",
-		"Until you add more grants, no one can open these documents: %s. Open connections are interrupted once.":                                                                              "Ohne weitere Berechtigungen kann niemand diese Dokumente öffnen: %s. Offene Verbindungen werden einmalig getrennt.",
 		"Users who lose access to an open document are disconnected from it within two seconds.":                                                                                              "Wer den Zugriff auf ein offenes Dokument verliert, wird binnen zwei Sekunden davon getrennt.",
 		"Users will not be able to sign in with this provider. Its secret will be deleted.":                                                                                                   "Über diesen Anbieter ist dann keine Anmeldung mehr möglich. Sein Secret wird gelöscht.",
 		"Without a license, the number of users and active nodes is unlimited.":                                                                                                               "Ohne Lizenz ist die Zahl der Benutzer und aktiven Knoten unbegrenzt.",

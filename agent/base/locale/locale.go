@@ -212,7 +212,8 @@ var catalogues = map[string]map[string]string{
 func germanParts() []map[string]string {
 	return []map[string]string{german(), germanPortal(), germanHome(), germanDoor(), germanProblems(), germanApps(), germanConsole(),
 		germanConsoleNodes(), germanConsoleReceivers(), germanConsoleTasks(), germanConsoleUsers(), germanConsoleSettings(),
-		germanConsoleApp(), germanConsoleAudit(), germanConsoleSafeguards(), germanPasswords(), germanRoot(), germanEndings()}
+		germanConsoleApp(), germanConsoleAudit(), germanConsoleSafeguards(), germanPasswords(), germanRoot(), germanEndings(),
+		germanCautions()}
 }
 
 func joined(parts []map[string]string) map[string]string {

@@ -12,7 +12,6 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -111,17 +110,7 @@ func grantAdd(c *command.Call) error {
 			"a grant needs --to, which says who gets access")
 	}
 
-	place := grant.Place{Document: spec.Document, Path: spec.Path}
-	if why, next := grant.QueryAdvice(place); why != "" {
-		return command.Usage(next, "the grant would match no request, because %s", why)
-	}
-	if why, next := grant.ListAdvice(place); why != "" { // The API refuses it too, but only after the question below.
-		return command.Usage(next, "%s", why)
-	}
-
-	known := sessions.KnownApplications(c)
-	spec, err := confirmFirstGrant(c, spec, known)
-	if err != nil {
+	if err := c.ConfirmOlderAgent(); err != nil {
 		return err
 	}
 
@@ -139,7 +128,7 @@ func grantAdd(c *command.Call) error {
 		})
 		switch {
 		case err == nil:
-			return grantAdded(c, g, known)
+			return grantStored(c, g)
 		case !command.IsCode(err, api.CodePrecondition):
 			return err
 		}
@@ -175,23 +164,12 @@ func grantees(to []string) map[string]bool {
 	return out
 }
 
-// grantAdded prints a new grant, and who can now open what it was meant for. If it has missed that, it also prints the right command.
-func grantAdded(c *command.Call, g api.Grant, known grant.Applications) error {
+// grantStored prints a new or changed grant, and whom that admits or refuses.
+func grantStored(c *command.Call, g api.Grant) error {
 	if err := grantPrint(c, g); err != nil {
 		return err
 	}
-	meant := meantGrants(c, g.GrantSpec, known)
-	if len(meant) == 0 {
-		return printSummary(c, g, g.Changes)
-	}
-	c.Warn("grant %s has no effect; run usher grant remove %[1]s, and name the application:", g.Name)
-	printCommands(c, meant)
-	for _, spec := range meant {
-		if err := sessions.PrintAudience(c, spec.Application, spec.Document, spec.Path); err != nil {
-			return err
-		}
-	}
-	return nil
+	return printSummary(c, g, g.Changes)
 }
 
 func grantList(c *command.Call) error {
@@ -206,13 +184,11 @@ func grantList(c *command.Call) error {
 }
 
 func grantSet(c *command.Call) error {
-	all := command.NewResource(c, "grant", c.API.Grant, c.API.PutGrant, c.API.RemoveGrant, func(c *command.Call, g api.Grant) error {
-		if err := grantPrint(c, g); err != nil {
-			return err
-		}
-		return printSummary(c, g, g.Changes)
-	})
+	all := command.NewResource(c, "grant", c.API.Grant, c.API.PutGrant, c.API.RemoveGrant, grantStored)
 	g, err := all.Fetch()
+	if err == nil {
+		err = c.ConfirmOlderAgent()
+	}
 	if err != nil {
 		return err
 	}

@@ -6,11 +6,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/fsm"
 )
 
 func providerUseCommand(p *command.Program) *cli.Command {
@@ -47,59 +45,8 @@ func addLocalProvider(c *command.Call) error {
 	return nil
 }
 
-// confirmHost asks at a terminal if only a private root covers the host of --url. The agent accepts such a host, even if it is mistyped.
-func confirmHost(c *command.Call) error {
-	host := safeguard.HostOf(c.CLI.String("url"))
-	if host == "" || !c.Terminal.In || c.CLI.Bool("yes") {
-		return nil
-	}
-
-	roots, err := command.ListAll(c, c.API.PrivateCAs)
-	if err != nil || len(roots.Items) == 0 {
-		return err
-	}
-
-	settings, settingsErr := command.InvokeWith(c, c.API.ExportSettings, false)
-	applications, err := command.ListAll(c, c.API.Applications)
-	if err = cmp.Or(settingsErr, err); err != nil {
-		return err
-	}
-
-	if !safeguard.IsUnknownSignInHost(host, roots.Items, settings.Settings, applications.Items) {
-		return nil
-	}
-	return c.Confirm("neither the console nor an application has the host %s. If it is mistyped, no one can sign in. Use it anyway", host)
-}
-
-// confirmSwitch asks at a terminal before another provider replaces the one in use.
-func confirmSwitch(c *command.Call) error {
-	if !c.Terminal.In || c.CLI.Bool("yes") {
-		return nil
-	}
-	current, err := command.InvokeWith(c, c.API.Setting, string(fsm.SignInProvider))
-	if err != nil || current.Value == "" || current.Value == c.Arg(0) {
-		return err
-	}
-
-	if c.Arg(0) != localKind { // That provider is created if it is missing.
-		if _, err := command.InvokeWith(c, c.API.Provider, c.Arg(0)); err != nil {
-			return err
-		}
-	}
-
-	err = c.Confirm("users sign in with provider %s now. Sign everyone out, and admit the users of provider %s instead", current.Value,
-		c.Arg(0))
-	if err != nil {
-		return err
-	}
-	return c.CLI.Set("yes", "true") // The question about wider access would ask the same again.
-}
-
 func providerUse(c *command.Call) error {
-	if err := confirmHost(c); err != nil {
-		return err
-	}
-	if err := confirmSwitch(c); err != nil {
+	if err := c.ConfirmOlderAgent(); err != nil {
 		return err
 	}
 	if c.Arg(0) == localKind {

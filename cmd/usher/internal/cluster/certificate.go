@@ -11,7 +11,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/keypair"
-	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -86,28 +85,13 @@ func certificateAdd(c *command.Call) (err error) {
 		}
 	}
 	in := api.CertificateFiles{Certificate: files[0], Key: files[1], Force: c.CLI.Bool("force")}
-	if err := confirmDisplaced(c, in); err != nil {
-		return err
-	}
-
-	x, err := command.InvokeWith(c, c.API.AddCertificate, in)
+	x, err := command.RequestGuarded(c, func(ctx context.Context, consent api.Option) (api.DoorCertificate, error) {
+		return c.API.AddCertificate(ctx, in, consent)
+	})
 	if err != nil {
 		return err
 	}
 	return certificatePrint(c, x)
-}
-
-// confirmDisplaced asks before a certificate replaces automatic ones. A script is not asked, and gets the API's warning.
-func confirmDisplaced(c *command.Call, in api.CertificateFiles) error {
-	if !c.Terminal.In {
-		return nil
-	}
-
-	all, err := command.ListAll(c, c.API.Certificates)
-	if hosts, issuer := doorcerts.Displaced(all.Items, in, c.Now()); hosts != "" {
-		return c.Confirm(doorcerts.DisplacedText+". Continue", hosts, issuer)
-	}
-	return err
 }
 
 func certificatePrint(c *command.Call, x api.DoorCertificate) error {

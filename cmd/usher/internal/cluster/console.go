@@ -115,7 +115,6 @@ func consoleServe(c *command.Call, host string) error {
 	if link, err := command.Invoke(c, c.API.MakeSignInLink); err == nil && strings.HasPrefix(link.URL, address+":") { // it has the port
 		address, _, _ = strings.Cut(link.URL, "/console/")
 	}
-	sessions.WarnOfSignInHost(c, func(at string) bool { return at != host }, address)
 	return c.Print(s, func(o *output.Printer) {
 		o.Line("every door serves the console and the API at %s", address)
 		o.Line("next: usher console prints a link that signs you in; on other machines, run usher login %s",

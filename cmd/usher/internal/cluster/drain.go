@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -17,18 +16,6 @@ import (
 // maxSilentPolls is the number of consecutive polls for which a draining node may fail to respond. If gossip reports the node as
 // lost, the wait ends sooner.
 const maxSilentPolls = 15
-
-// warnIfLastNode warns if a draining node was the last one that accepted new sessions.
-func warnIfLastNode(c *command.Call, n api.Node) {
-	if len(n.Engines)+len(n.Forwards) == 0 {
-		return
-	}
-
-	all, err := command.ListAll(c, c.API.Nodes) // The drain has begun, so an error only costs the warning.
-	if err == nil && len(safeguard.OtherNodes(all.Items, n.ID)) == 0 {
-		c.Warn("no other node is available, so new sessions are refused until one is active; usher node activate %s cancels the drain", n.Name)
-	}
-}
 
 func nodeDrain(c *command.Call) error {
 	mover, err := newSessionMover(c)
@@ -43,11 +30,7 @@ func nodeDrain(c *command.Call) error {
 		if s.UntilRestart = c.CLI.Bool("until-restart"); after {
 			s.Then = peer.StateStandby
 		}
-		n, err := c.API.Drain(ctx, node, s, opts...)
-		if err == nil {
-			warnIfLastNode(c, n)
-		}
-		return n, err
+		return c.API.Drain(ctx, node, s, opts...)
 	}
 	if c.CLI.Bool("until-restart") {
 		if err := checkUntilRestart(c); err != nil {

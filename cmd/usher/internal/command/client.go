@@ -379,31 +379,6 @@ func WithSearch[T any](c *Call, list Lister[T]) Lister[T] {
 	}
 }
 
-// RequestGuarded makes a change that might give more users access. If the API reports that it would, RequestGuarded prints the effects
-// and asks for confirmation. Without a terminal, --yes is required only for side effects, so that scripts can still change the
-// settings that they name explicitly.
-func RequestGuarded[T any](c *Call, write func(context.Context, api.Option) (T, error)) (T, error) {
-	send := func(consent string) (T, error) {
-		return Request(c, func(ctx context.Context) (T, error) { return write(ctx, api.Widen(consent)) })
-	}
-	out, err := send(api.WidenNever)
-	p, ok := errors.AsType[*api.Problem](err)
-	if !ok || p.Code != api.CodeWidensAccess || p.Widens == nil {
-		return out, err
-	}
-	mustConfirm := c.Terminal.In
-	for _, w := range *p.Widens {
-		fmt.Fprintln(c.Stderr, "warning: "+output.Printable(w.Text))
-		mustConfirm = mustConfirm || !w.Named
-	}
-	if mustConfirm {
-		if err := c.Confirm("this change widens access: apply it anyway"); err != nil {
-			return out, err
-		}
-	}
-	return send(api.WidenAllow)
-}
-
 // Login holds the address and the token that usher login saves for later commands.
 type Login struct {
 	Address string    `json:"address"`

@@ -1,16 +1,13 @@
 package command
 
 import (
-	"fmt"
-
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/cmd/usher/internal/output"
 )
 
 // announce warns that a change is about to end open pages. It implements api.ClientConfig.Announce.
 func (p *Program) announce(text string) {
 	if !p.announced {
-		fmt.Fprintln(p.Stderr, "warning: "+output.Printable(text))
+		p.caution(api.Caution{Text: text})
 	}
 }
 

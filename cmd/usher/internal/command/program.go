@@ -43,6 +43,7 @@ type Program struct {
 	Signals        <-chan os.Signal
 	Catch          func(os.Signal) // installs a signal handler that does nothing; may be nil
 	daemon         *Daemon         // see BecomeDaemon; nil for other commands
+	cautioned      []string        // see caution
 	announced      bool            // see Call.AnnounceEnding
 	Executable     string          // path of this binary, which the demo runs as its agents
 	Build          Build

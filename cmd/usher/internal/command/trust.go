@@ -58,7 +58,8 @@ func (p *Program) SaveRoot(address string, root *x509.Certificate) error {
 
 // NewClient returns a client that trusts only root, or the system's roots if that is nil.
 func (p *Program) NewClient(address, token string, root *x509.Certificate) (*api.Client, error) {
-	cfg := api.ClientConfig{Address: address, Token: token, UserAgent: "usher/" + p.Build.Version, Announce: p.announce, Dial: p.Dial}
+	cfg := api.ClientConfig{Address: address, Token: token, UserAgent: "usher/" + p.Build.Version, Dial: p.Dial}
+	cfg.Announce, cfg.Warn = p.announce, p.caution
 	if root != nil {
 		cfg.TLS = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
 		cfg.TLS.RootCAs.AddCert(root)

@@ -209,10 +209,7 @@ func licenseRemove(c *command.Call) error {
 		return command.Failed("", "there is no license")
 	}
 
-	required, _ := command.InvokeWith(c, c.API.Setting, "license.required") // An error only costs the warning.
-	if required.Value == "true" {
-		c.Warn("new sessions will be refused, because license.required is set")
-	}
+	_, _ = command.Invoke(c, c.API.RemoveLicense, api.Preview()) // The removal itself reports any error.
 	if err := c.Confirm("remove the license%s, applied %s by %s", serial(l.Serial), c.RelativeTime(l.At), l.By); err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/engine/presets"
@@ -198,9 +197,8 @@ func applicationSettings(c *command.Call, s *api.ApplicationSpec) error {
 		}
 		delete(settings, key)
 	}
-	before := s.Settings
 	s.Settings = settings
-	return confirmEndOfHTTPS(c, before, settings)
+	return nil
 }
 
 func applicationAdd(c *command.Call) error {
@@ -239,22 +237,14 @@ func applicationSet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	hosts := slices.Clone(a.Hosts)
 	if err := removeEngines(c, &a); err != nil {
 		return err
 	}
 	if err := applicationSpec(c, &a.ApplicationSpec); err != nil {
 		return err
 	}
-	if err := confirmRemovedEngines(c, a.Name, a.ApplicationSpec); err != nil {
-		return err
-	}
 	return storeApplication(c, a.ApplicationSpec, func(all applicationResource, spec api.ApplicationSpec, _ applicationPrinter) error {
-		err := all.Set(a.Name, a.Etag, spec, func(*command.Call, *api.ApplicationSpec) error { return nil })
-		if err == nil {
-			warnOfLostHosts(c, hosts, spec.Hosts)
-		}
-		return err
+		return all.Set(a.Name, a.Etag, spec, func(*command.Call, *api.ApplicationSpec) error { return nil })
 	})
 }
 
@@ -399,7 +389,9 @@ func applicationRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	warnOfCatalogue(c, a.Name)
+
+	// The removal itself reports any error.
+	_ = c.Do(func(ctx context.Context) error { return c.API.RemoveApplication(ctx, a.Name, api.Preview()) })
 	c.AnnounceEnding(api.SessionFilter{Application: a.Name}, len(a.EngineURLs) == 0)
 	question := fmt.Sprintf("remove application %s and return %s and its %s to the default application (protected engines stay closed)",
 		a.Name, strings.Join(a.Hosts, ", "), output.Plural(len(a.EngineIDs), "engine"))
@@ -413,7 +405,6 @@ func applicationRemove(c *command.Call) error {
 	if err := all.Delete(a.Name, a.Etag, a); err != nil {
 		return err
 	}
-	warnOfLostHosts(c, a.Hosts, nil)
 	// An error is ignored: the removal has already succeeded, and usher status shows the warning too.
 	warnings, _ := command.ListAll(c, c.API.Warnings)
 	for _, w := range warnings.Items {
@@ -422,22 +413,6 @@ func applicationRemove(c *command.Call) error {
 		}
 	}
 	return nil
-}
-
-// warnOfCatalogue warns if removing an application would leave visible catalog entries to the default application.
-func warnOfCatalogue(c *command.Call, application string) {
-	entries, err := command.ListAll(c, c.API.Catalogue)
-	if err != nil {
-		fmt.Fprintf(c.Stderr, "warning: cannot check whether this application's catalog entries would stay visible: %s; "+
-			"list them with usher catalogue list\n", output.Printable(err.Error()))
-	}
-	for _, e := range entries.Items {
-		if safeguard.ExposesEntry(application, e.Document, e.Hidden) {
-			fmt.Fprintf(c.Stderr, "warning: users of the default application may see this application's catalog entries, such as %s; "+
-				"remove them with usher catalogue remove\n", output.Printable(e.Document))
-			return
-		}
-	}
 }
 
 func presetNames() string { return strings.Join(presets.Names(), ", ") }

@@ -89,9 +89,6 @@ func catalogueSet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	defer WarnOfDefault(c, KnownApplications(c).KeysInstead(e.Document), func(key string) string {
-		return "usher catalogue set " + key + c.RepeatFlags("title", "text", "category", "picture", "hidden")
-	})
 	return c.Print(e, func(o *output.Printer) {
 		o.Facts("document", e.Document, "title", e.Title, "text", e.Text, "category", e.Category, "picture", pictureText(e),
 			"shown", output.YesNo(!e.Hidden))
@@ -151,13 +148,6 @@ func catalogueImport(c *command.Call) error {
 		})
 		if err != nil {
 			return fmt.Errorf("%s: import stopped after %d of %s: %w", c.Arg(0), i, output.Plural(len(all.Items), "document"), err)
-		}
-	}
-	known := KnownApplications(c)
-	for _, e := range all.Items {
-		if keys := known.KeysInstead(e.Document); len(keys) > 0 {
-			c.Warn("entries such as %s have no effect, because application default has no engine; name theirs, as in %s", e.Document, keys[0])
-			break
 		}
 	}
 	return c.Print(all, func(o *output.Printer) { o.Line("%s updated", output.Plural(len(all.Items), "document")) })

@@ -134,48 +134,14 @@ func readAuthorities(path string) (string, error) {
 	return value, nil
 }
 
-// confirmRemovedEngines asks before a change removes engines that have sessions. Without a terminal it only warns, because scripts that
-// were written for earlier releases do not pass --yes.
-func confirmRemovedEngines(c *command.Call, name string, s api.ApplicationSpec) error {
-	if !slices.ContainsFunc([]string{"engine", "remove-engine", "node", "tag"}, c.CLI.IsSet) {
-		return nil
-	}
-	// If the API is unreachable, the next call reports that.
-	engines, _ := command.ListAll(c, command.WithOption(command.WithOption(c.API.Engines, api.OfApplication(name)), api.WithDetails()))
-	nodes, _ := command.ListAll(c, c.API.Nodes)
-	sessions := 0
-	for _, e := range engines.Items {
-		if i := slices.IndexFunc(nodes.Items, func(n api.Node) bool { return n.ID == e.Node.ID }); i >= 0 && removes(s, e, nodes.Items[i]) {
-			sessions += e.Sessions
-		}
-	}
-	if sessions == 0 {
-		return nil
-	}
-	text := "this removes engines with " + output.Plural(sessions, "session") + " and disconnects their pages; " +
-		"to avoid that, first run usher node drain NODE --engine ENGINE"
-	if c.Terminal.In {
-		return c.Confirm("%s. Apply it anyway", text)
-	}
-	fmt.Fprintln(c.Stderr, "warning: "+text)
-	return nil
-}
-
-// removes reports whether the cluster has defined the engine e on node n, and s no longer does.
-func removes(s api.ApplicationSpec, e api.Engine, n api.Node) bool {
-	a := fsm.Application{EngineURLs: s.EngineURLs, EngineNodes: s.EngineNodes, EngineTags: s.EngineTags}
-	listed := slices.ContainsFunc(s.EngineURLs, func(text string) bool { return engine.SameURL(text, e.URL) })
-	if e.Shared && len(engine.SharedURLs(&a)) > 0 { // Its sessions do not depend on any one node.
-		return !listed
-	}
-	return e.Origin == api.OriginCluster && (!listed || !a.Selects(&fsm.Node{Name: n.Name, Tags: n.Tags, Class: peer.ClassServer}))
-}
-
 // storeApplication applies --https to spec, and calls store with a resource whose changes accept what the user has agreed to. If the
 // change would exceed the license, it asks, and calls store again.
 func storeApplication(c *command.Call, spec api.ApplicationSpec,
 	store func(applicationResource, api.ApplicationSpec, applicationPrinter) error,
 ) error {
+	if err := c.ConfirmOlderAgent(); err != nil {
+		return err
+	}
 	https, err := AskHTTPS(c, c.Arg(0), &spec)
 	if err != nil {
 		return err

@@ -5,12 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -42,23 +41,19 @@ func AskHTTPS(c *command.Call, application string, spec *api.ApplicationSpec) (h
 			}
 		}
 		if c.CLI.IsSet("https") {
-			before := maps.Clone(spec.Settings)
 			delete(spec.Settings, httpsKey)
-			return h, confirmEndOfHTTPS(c, before, spec.Settings)
-		}
-		if spec.Settings[httpsKey] == "true" {
-			warnOfNewRoots(c, safeguard.HostNames(spec.Hosts))
+			return h, nil
 		}
 		h.c, h.plain = c, spec.Settings[httpsKey] == ""
 		return h, nil
 	}
 	spec.Settings = WithHTTPS(spec.Settings)
-	if h.Certificates, err = PrepareCertificates(c, safeguard.HostNames(spec.Hosts), h.again); err != nil || len(h.created) == 0 || len(h.replaced) > 0 {
+	if h.Certificates, err = PrepareCertificates(c, hostNames(spec.Hosts), h.again); err != nil || len(h.created) == 0 || len(h.replaced) > 0 {
 		return h, err
 	}
 	all, err := command.ListAll(c, c.API.Applications)
 	inUse := func(a api.Application) bool {
-		return slices.ContainsFunc(safeguard.HostNames(a.Hosts), func(host string) bool { return slices.Contains(h.hosts, host) })
+		return slices.ContainsFunc(hostNames(a.Hosts), func(host string) bool { return slices.Contains(h.hosts, host) })
 	}
 	if err != nil || !slices.ContainsFunc(all.Items, inUse) {
 		return h, err
@@ -81,18 +76,13 @@ func (h *Certificates) ConfirmNewRoot(subject, change string) error {
 	return nil
 }
 
-// warnOfNewRoots names the hosts for which a cluster with a private CA is about to create another one.
-func warnOfNewRoots(c *command.Call, hosts []string) {
-	if !slices.ContainsFunc(hosts, doorcerts.IsPrivateName) {
-		return
+// hostNames returns the lowercase names in an application's hosts, without their paths.
+func hostNames(hosts []string) []string {
+	a := fsm.Application{Hosts: make([]string, len(hosts))}
+	for i, host := range hosts {
+		a.Hosts[i] = strings.ToLower(host)
 	}
-	all, _ := command.ListAll(c, c.API.Certificates) // The change itself reports any error.
-	isRoot := func(x api.DoorCertificate) bool { return x.Source == api.CertificateIsRoot }
-	for _, host := range hosts {
-		if slices.ContainsFunc(all.Items, isRoot) && safeguard.NeedsRoot(host, all.Items) {
-			fmt.Fprintf(c.Stderr, "warning: no private CA covers %s, so its users need another root; usher cluster ca --doors prints it\n", host)
-		}
-	}
+	return a.HostNames()
 }
 
 // WithHTTPS returns a copy of an application's settings that turns HTTPS on.
@@ -101,18 +91,6 @@ func WithHTTPS(settings map[string]string) map[string]string {
 	maps.Copy(out, settings)
 	out[httpsKey] = "true"
 	return out
-}
-
-// confirmEndOfHTTPS asks if a change to an application's settings turns HTTPS off although its users sign in, which requires HTTPS.
-func confirmEndOfHTTPS(c *command.Call, before, after map[string]string) error {
-	if before[httpsKey] != "true" || after[httpsKey] == "true" || c.CLI.Bool("https") {
-		return nil
-	}
-	all, err := command.InvokeWith(c, c.API.ExportSettings, false)
-	if err != nil || !safeguard.EndsHTTPSOfSignIn(before, after, all.Settings[string(fsm.UserSource)]) {
-		return err
-	}
-	return c.Confirm("signing in requires HTTPS, so this locks the application's users out unless something else serves it. Continue")
 }
 
 // Await shows progress until each host of the stored application a has a certificate or an order has failed. If sign-in needs HTTPS
@@ -141,7 +119,7 @@ func (h HTTPS) Await(a api.Application) (_ api.Application, err error) {
 // forSignIn prepares for the certificates of an application to which the cluster has added HTTPS. If the cluster could not, it offers
 // Let's Encrypt at a terminal. Otherwise the application keeps its warning.
 func (h *HTTPS) forSignIn(a api.Application) (_ api.Application, err error) {
-	c, hosts := h.c, safeguard.HostNames(a.Hosts)
+	c, hosts := h.c, hostNames(a.Hosts)
 	switch {
 	case a.Settings[httpsKey] == "true":
 		fmt.Fprintln(c.Stderr, "HTTPS is turned on, because users sign in to this application")

@@ -147,15 +147,15 @@ func ruleShow(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	return rulePrint(c, r)
-}
-
-func rulePrint(c *command.Call, r api.Rule) error {
 	if r.Action != api.RuleRuns {
 		defer WarnOfDefault(c, KnownApplications(c).KeysInstead(r.Resource), func(key string) string {
 			return "usher rule set " + r.Name + " --resource " + key
 		})
 	}
+	return rulePrint(c, r)
+}
+
+func rulePrint(c *command.Call, r api.Rule) error {
 	return c.PrintState(r, r.Meta, func(o *output.Printer) {
 		o.Facts(
 			"rule", r.Name,

@@ -13,7 +13,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/scheduler/run"
@@ -109,24 +108,13 @@ func taskAdd(c *command.Call) error {
 			fmt.Fprintln(c.Stderr, "warning: no engine can run this reload now: see usher node list, and the task's --engine and --tag")
 		}
 	}
-	return printSavedTask(c, t)
-}
-
-// printSavedTask prints a task that was added or changed, and says what its runs mean for people's changes.
-func printSavedTask(c *command.Call, t api.Task) error {
-	if t.Program != "" {
-		// The task is saved, so a caller who may not list the libraries only misses the note.
-		if all, err := command.ListAll(c, c.API.Libraries); err == nil {
-			if effect := safeguard.EffectOnPeople(t.Writes, all.Items); effect != "" {
-				fmt.Fprintf(c.Stderr, "note: %s; to avoid that, use --writes direct, or declare files in a library that is not writable\n", effect)
-			}
-		}
-	}
 	return taskPrint(c, t, previewedDueTimes)
 }
 
 func taskSet(c *command.Call) error {
-	tasks := command.NewResource(c, "task", c.API.Task, c.API.PutTask, c.API.RemoveTask, printSavedTask)
+	tasks := command.NewResource(c, "task", c.API.Task, c.API.PutTask, c.API.RemoveTask, func(c *command.Call, t api.Task) error {
+		return taskPrint(c, t, previewedDueTimes)
+	})
 	t, err := tasks.Fetch()
 	if err != nil {
 		return err

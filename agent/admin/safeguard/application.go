@@ -1,0 +1,146 @@
+package safeguard
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/cluster/doorcerts"
+	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func (t Trial) endOfHTTPS(old, kept *fsm.Application) []api.Caution {
+	ends := t.Before.HTTPS(old) && !t.After.HTTPS(kept)
+	if !ends || fsm.UserSource.In(t.After.For(kept)) != fsm.SourceSignIn {
+		return nil
+	}
+	return lockout(t.T("signing in requires HTTPS, so this locks out the users of application %s unless something else serves it", old.Name))
+}
+
+// newRoots names the hosts for which HTTPS begins, and for which the cluster will create a private CA whose root no one has yet.
+func (t Trial) newRoots(old, kept *fsm.Application) []api.Caution {
+	if !t.After.HTTPS(kept) || fsm.ACMEDirectory.In(t.After) != "" {
+		return nil
+	}
+
+	hosts := slices.DeleteFunc(kept.HostNames(), func(host string) bool {
+		hadHTTPS := t.Before.HTTPS(old) && slices.Contains(old.HostNames(), host)
+		return hadHTTPS || !doorcerts.IsPrivateName(host) || t.isCertified(host)
+	})
+	if len(hosts) == 0 {
+		return nil
+	}
+	return question(t.T("browsers will refuse %s until they have the root of a new private CA, which usher cluster ca --doors prints",
+		strings.Join(hosts, ", ")))
+}
+
+// isCertified reports whether a certificate or a private CA covers a host already.
+func (t Trial) isCertified(host string) bool {
+	return doorcerts.RootFor(t.Before, host) != nil || t.Before.HasCertificate(host, fsm.StampOf(t.Now))
+}
+
+// removal says what an application's removal deletes and leaves behind.
+func (t Trial) removal(application string) (out []api.Caution) {
+	var grants []string
+	for _, g := range t.Before.Grants() {
+		if g.Application == application {
+			grants = append(grants, g.Name)
+		}
+	}
+	if len(grants) > 0 {
+		out = warning(t.T("this deletes the grants of application %s, so a new application of that name does not have them: %s",
+			application, excerpt.List(grants, 10, ", ")))
+	}
+
+	for _, e := range t.Entries() {
+		name, isOwn := strings.CutPrefix(e.Document, application+":")
+		if isOwn && name != "" && !e.Hidden {
+			return append(out, warning(t.T("users of the default application may see the catalog entries of application %s, such as %s; "+
+				"remove them too", application, e.Document))...)
+		}
+	}
+	return out
+}
+
+// uselessRules warns of the changed rules that apply only to an unused default application.
+func (t Trial) uselessRules() (out []api.Caution) {
+	for _, r := range t.After.Rules() {
+		old := t.Before.Rule(r.Name)
+		isChanged := old == nil || old.Resource != r.Resource
+		if !isChanged || r.Action != fsm.RuleOpen {
+			continue
+		}
+
+		if keys := grant.ApplicationsOf(t.After).KeysInstead(r.Resource); len(keys) > 0 {
+			out = append(out, warning(t.T("rule %s has no effect, because application default has no engine; name the application, as in %s",
+				r.Name, excerpt.List(keys, 5, " / ")))...)
+		}
+	}
+	return out
+}
+
+// UselessEntry warns of a catalog entry for an unused default application. An import gets the same text for all of its entries.
+func UselessEntry(l locale.Locale, v fsm.View, document string) []api.Caution {
+	known := grant.ApplicationsOf(v)
+	if len(known.KeysInstead(document)) == 0 {
+		return nil
+	}
+	return warning(l.T("a catalog entry without an application has no effect, because application default has no engine; "+
+		"name the application, as in %s", excerpt.List(known.KeysInstead("DOCUMENT"), 5, " / ")))
+}
+
+// RemovedEngines asks before applications stop defining engines that have sessions. nodes is the cluster before the change.
+func (t Trial) RemovedEngines(nodes []api.Node) []api.Caution {
+	sessions := 0
+	for _, n := range nodes {
+		for _, e := range n.Engines {
+			if t.removes(e, t.After.Node(n.ID)) {
+				sessions += e.Sessions
+			}
+		}
+	}
+
+	if sessions == 0 {
+		return nil
+	}
+	return question(t.T("this removes engines with %s and disconnects their pages; to avoid that, first run usher node drain NODE "+
+		"--engine ENGINE", t.Count(sessions, "1 session", "%s sessions")))
+}
+
+// removes reports whether an application that stays has defined the engine e on node n, and no longer does.
+func (t Trial) removes(e api.Engine, n *fsm.Node) bool {
+	old, kept := t.Before.Application(e.Application), t.After.Application(e.Application)
+	if old == nil || kept == nil || e.Origin != api.OriginCluster {
+		return false
+	}
+
+	isListed := slices.ContainsFunc(kept.EngineURLs, func(url string) bool { return engine.SameURL(url, old.EngineURL(e.Name)) })
+	staysShared := e.Shared && len(kept.SharedURLs) > 0 // Its sessions do not depend on any one node.
+	return !isListed || !staysShared && !kept.Selects(n)
+}
+
+// DisplacedCertificates asks before the added certificate of a name replaces automatic ones. A wildcard for internal applications may
+// also cover public ones, whose users do not trust its CA.
+func DisplacedCertificates(l locale.Locale, v fsm.View, name string, leaf fsm.Leaf) []api.Caution {
+	var hosts []string
+	plan := doorcerts.PlanOf(v)
+	for _, row := range plan.Rows {
+		c := plan.Describe(row, l.Now)
+		isOrdered := c.Source == api.CertificateFromACME || c.Source == api.CertificateFromPrivateCA
+		isServed := c.State != api.CertificateUnused && l.Now.Before(c.Expires)
+		if isOrdered && isServed && certs.Matches(leaf.Hosts, c.Hosts[0]) { // Each host has its own order.
+			hosts = append(hosts, c.Hosts[0])
+		}
+	}
+
+	if len(hosts) == 0 {
+		return nil
+	}
+	return question(l.T("this replaces the automatic certificates of %s, so their users must trust %s; usher cluster certificate remove %s "+
+		"undoes that", strings.Join(hosts, ", "), leaf.Issuer, name))
+}

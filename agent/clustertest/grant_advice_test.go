@@ -87,7 +87,7 @@ func TestGrantThatMissesItsRequestsWarnsWithThePatternThatWorks(t *testing.T) {
 		expectText(t, "a cluster file", plan.Warnings, "grant q can never match", "!now refused")
 
 		form := url.Values{"application": {"wiki"}, "path": {"/b?c=d"}, "to": {"user:cy"}}
-		expectText(t, "the console", c.consolePage("new-grant", form), "not matched against ?c=d", "cannot be reserved", "!is saved")
+		expectText(t, "the console", c.consolePage("new-grant", form), "not matched against the query ?c=d", "cannot be reserved", "!is saved")
 		expectText(t, "the page of the grant", c.consolePage("people/grants/q", nil), "can never match", "!Who can open it")
 	})
 }

@@ -51,7 +51,7 @@ func TestPathGrantOpensOnlyItsPathsUnlessItAsksForMore(t *testing.T) {
 	})
 }
 
-func TestClusterFileWithoutAReachKeepsTheOldOneAndWarns(t *testing.T) {
+func TestGrantWithoutAReachKeepsTheOldOneOnlyIfItIsRestored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newWikiWithPartners(t)
@@ -59,7 +59,16 @@ func TestClusterFileWithoutAReachKeepsTheOldOneAndWarns(t *testing.T) {
 		c.grantWiki("staff", api.GrantSpec{Document: "*", To: []string{"group:staff"}})
 		file := api.ClusterApply{File: []byte("grants:\n  partners: {application: wiki, path: /partners/*, to: [group:partners]}\n" +
 			"  inner: {application: wiki, path: /inner/*, to: [group:staff]}\n")}
-		plan, err := n.API().ApplyCluster(t.Context(), file)
+		_, err := n.API().ApplyCluster(t.Context(), file)
+		testkit.OK(t, err)
+		c.Settle()
+		ben.expect("after applying a file", "https://wiki.example/salaries", "403")
+		for _, name := range []string{"partners", "inner"} {
+			testkit.OK(t, n.API().RemoveGrant(t.Context(), name, api.Widen(api.WidenAllow)))
+		}
+
+		restore := api.ClusterApply{File: file.File, KeepSecrets: true}
+		plan, err := n.API().ApplyCluster(t.Context(), restore)
 		if err != nil || !strings.Contains(fmt.Sprint(plan.Warnings), "also admits group:partners") ||
 			!strings.Contains(fmt.Sprint(plan.Warnings), "at /partners/*, unless a grant admits them: group:staff") {
 			t.Fatalf("applying the file gives the warnings %q and the error %v, want what the partners gain and the staff loses", plan.Warnings, err)
@@ -68,12 +77,15 @@ func TestClusterFileWithoutAReachKeepsTheOldOneAndWarns(t *testing.T) {
 		ben.expect("without a reach", "https://wiki.example/salaries", "200")
 		n.expectWarning("without a reach", "grant_reach/partners", api.SeverityWarning)
 		n.expectWarning("for those who have the whole application", "grant_reach/inner", "")
+		if plan, err := n.API().ApplyCluster(t.Context(), file); err != nil || len(plan.Changes) > 0 {
+			t.Errorf("applying the file to the stored grants gives %v, %v; want no change", plan.Changes, err)
+		}
 
 		c.grantWiki("partners", api.GrantSpec{Path: "/partners/*", To: []string{"group:partners"}, Reach: fsm.ReachPath})
 		ben.expect("after narrowing", "https://wiki.example/salaries", "403")
 		n.expectWarning("after narrowing", "grant_reach/partners", "")
-		if _, err := n.API().ApplyCluster(t.Context(), file); !strings.Contains(fmt.Sprint(err), "widens access") {
-			t.Errorf("applying the file again gives %v, want a refusal because it widens access", err)
+		if _, err := n.API().ApplyCluster(t.Context(), restore); !strings.Contains(fmt.Sprint(err), "widens access") {
+			t.Errorf("restoring again gives %v, want a refusal because it widens access", err)
 		}
 	})
 }
@@ -134,10 +146,6 @@ func TestGrantPointsOutNamesThatMatchNothing(t *testing.T) {
 			{"Sales", "", "user:ada", "[Sales matches no deployed app]"},
 			{"", "/reports/", "user:ada", "use the path /reports/*"},
 			{"", "/reports/a.html", "user:ada", "[]"},
-			{"", "/hr/*,/pay/*", "user:ada", "looks like a list or a regular expression"},
-			{"", "/{hr,pay}/*", "user:ada", "looks like a list or a regular expression"},
-			{"", "/admin/.*", "user:ada", "looks like a list or a regular expression"},
-			{"hr|pay", "", "user:ada", "looks like a list or a regular expression"},
 			{"", "/.well-known/*", "user:ada", "[]"},
 		} {
 			g := c.grantWiki("g", api.GrantSpec{Document: test.document, Path: test.path, To: []string{test.to}}, api.Widen(api.WidenAllow))

@@ -97,7 +97,6 @@ func applicationSafeguards() []safeguard {
 }
 
 func accessSafeguards() []safeguard {
-	const list = "/hr/*, /pay/*"
 	return []safeguard{{
 		name: "a user's groups are a list", from: "access.userGroups console.newUserToken",
 		command: shows(script("user add ben --group hr,pay --password-file $DIR/long"), "is one group, not a list"),

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"slices"
 	"time"
 )
 
@@ -27,8 +28,6 @@ type User struct {
 
 	Disabled bool `json:"disabled,omitempty"` // the user cannot sign in, and the user's tokens are suspended
 
-	// Effects is set only in the response to a change. It says what else has changed, such as the tokens that a removal has revoked.
-	Effects []string `json:"effects,omitempty"`
 	// NamedIn lists what gives access to this name, as "grant NAME" or "sign_in.roles". It is omitted in lists.
 	NamedIn []string `json:"named_in,omitempty"`
 	// Warnings is set only in the response to a PUT. It names the groups that the user has lost, and the tokens that keep a lost right.
@@ -52,8 +51,7 @@ func (c *Client) PutUser(ctx context.Context, name string, u UserChange, opts ..
 
 // RemoveUser is RemoveUserWith with the default options.
 func (c *Client) RemoveUser(ctx context.Context, name string, opts ...Option) error {
-	_, err := c.RemoveUserWith(ctx, name, UserRemoval{}, opts...)
-	return err
+	return c.RemoveUserWith(ctx, name, UserRemoval{}, opts...)
 }
 
 // UserRemoval holds the query parameters of DELETE /v1/users/{user}.
@@ -63,13 +61,15 @@ type UserRemoval struct {
 }
 
 // RemoveUserWith removes a local user and signs the user out. It drops the name from grants and roles, and revokes the tokens that are
-// named after the user and the admin tokens that the user has created, except the caller's. It returns the former user.
-func (c *Client) RemoveUserWith(ctx context.Context, name string, how UserRemoval, opts ...Option) (User, error) {
+// named after the user and the admin tokens that the user has created, except the caller's. It takes Preview.
+func (c *Client) RemoveUserWith(ctx context.Context, name string, how UserRemoval, opts ...Option) error {
+	opts = slices.Clip(opts)
 	if how.KeepAccess {
 		opts = append(opts, param("keep_access", "true"))
 	}
 	if how.RevokeTokens {
 		opts = append(opts, param("revoke_tokens", "true"))
 	}
-	return exchange[User](ctx, c, http.MethodDelete, "/v1/users/"+segment(name), nil, opts)
+	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/users/"+segment(name), nil, opts)
+	return err
 }

@@ -172,7 +172,7 @@ func TestConsoleRefusesANewListInOneNameButKeepsAStoredOne(t *testing.T) {
 			ada, err := c.Node(1).API().User(t.Context(), "ada")
 			testkit.OK(t, err)
 			page := c.consolePage(test.path, url.Values{test.field: {test.value}, "etag": {ada.Etag}, "document": {"wiki:*"}})
-			if got := strings.Contains(page, "would be one name"); got != test.refused {
+			if got := strings.Contains(page, "is one name, not a list"); got != test.refused {
 				t.Errorf("%s with %q: refused is %v, want %v", test.path, test.value, got, test.refused)
 			}
 		}

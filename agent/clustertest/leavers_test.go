@@ -25,6 +25,7 @@ const (
 type leaverCluster struct {
 	*teamCluster
 	admin  *api.Client
+	said   []string                // the cautions that clientWith's clients have received
 	tokens map[string]api.NewToken // by name
 }
 
@@ -52,7 +53,10 @@ func withLeaver(t *testing.T, test func(*testing.T, *leaverCluster)) {
 }
 
 func (c *leaverCluster) clientWith(token string) *api.Client {
-	client, err := api.NewClient(api.ClientConfig{Address: "http://" + c.Node(1).Config.API.Listen, Dial: c.User.DialContext, Token: token})
+	client, err := api.NewClient(api.ClientConfig{
+		Address: "http://" + c.Node(1).Config.API.Listen, Dial: c.User.DialContext, Token: token,
+		Warn: func(caution api.Caution) { c.said = append(c.said, caution.Text) },
+	})
 	testkit.OK(c.T, err)
 	c.T.Cleanup(client.Close)
 	return client
@@ -80,7 +84,8 @@ func TestRightsEndWithTheirUser(t *testing.T) {
 	)
 	remove := func(caller string, how api.UserRemoval) func(*leaverCluster) (any, error) {
 		return func(c *leaverCluster) (any, error) {
-			return c.clientWith(c.tokens[caller].Secret).RemoveUserWith(c.T.Context(), "ben", how)
+			err := c.clientWith(c.tokens[caller].Secret).RemoveUserWith(c.T.Context(), "ben", how)
+			return c.said, err
 		}
 	}
 	prune := func(file string, isRestore bool) func(*leaverCluster) (any, error) {
@@ -96,14 +101,14 @@ func TestRightsEndWithTheirUser(t *testing.T) {
 		says   []string
 	}{
 		{"by default", remove("unrelated", api.UserRemoval{}), dropped + "[metrics unrelated]",
-			[]string{"no longer name ben: all", "name nobody: pay", "the API token metrics (created by user:own/ben) keeps"}},
+			[]string{"from these grants: all", "name nobody: pay", "the API token metrics (created by user:own/ben) keeps"}},
 		{"but not the caller's token", remove("pipeline", api.UserRemoval{RevokeTokens: true}), dropped + "[pipeline unrelated]",
 			[]string{"the API token pipeline (created by user:own/ben) keeps"}},
 		{"with all tokens", remove("unrelated", api.UserRemoval{RevokeTokens: true}), dropped + "[unrelated]", []string{"!keeps"}},
 		{"unless access is kept", remove("unrelated", api.UserRemoval{KeepAccess: true}),
 			kept + "[local:ben=admin user:ben=operator corp/user:ben=viewer] [metrics unrelated]", nil},
 		{"by pruning", prune(users, false), dropped + "[metrics unrelated]", []string{"name nobody: pay", "token pipeline ("}},
-		{"but no token by a restore", prune(users, true), dropped + "[ben metrics pipeline unrelated]", []string{"!is revoked"}},
+		{"but no token by a restore", prune(users, true), dropped + "[ben metrics pipeline unrelated]", []string{"!revokes"}},
 		{"but not the grants that a file lists", prune(users+`grants:
   all: {application: wiki, document: "*", to: [user:ada, user:ben]}
   pay: {application: wiki, path: /payroll/*, reach: path, to: [user:ben]}`, false), kept + "[corp/user:ben=viewer] [metrics unrelated]", nil},
@@ -112,11 +117,11 @@ func TestRightsEndWithTheirUser(t *testing.T) {
 				Issuer: "https://corp.example", ClientID: "usher", Allow: []string{"everybody"},
 			}}))
 			set(c.T, c.Node(1), "sign_in.provider", "corp")
-			return c.admin.RemoveUserWith(c.T.Context(), "ben", api.UserRemoval{})
+			return remove("unrelated", api.UserRemoval{})(c)
 		}, kept + "[user:ben=operator corp/user:ben=viewer] [ben metrics pipeline unrelated]", []string{"token pipeline (created by"}},
 		{"but not the grants of a proxy's user", func(c *leaverCluster) (any, error) {
 			c.putSite("wiki", "wiki.example", "user.source", "header", "sign_in.access", "granted")
-			return c.admin.RemoveUserWith(c.T.Context(), "ben", api.UserRemoval{})
+			return remove("unrelated", api.UserRemoval{})(c)
 		}, kept + "[corp/user:ben=viewer] [metrics unrelated]", nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -194,6 +199,7 @@ func TestDisabledUserIsKeptOutUntilEnabled(t *testing.T) {
 		if sessions, err := c.admin.Sessions(ctx, api.SessionFilter{User: "ben"}); err != nil || len(sessions.Items) > 0 {
 			t.Errorf("the disabled user has the sessions %+v (%v), want none", sessions.Items, err)
 		}
+		expectText(t, "checking the access", c.consolePage("people/may?application=wiki&user=ben&document=pay", nil), "ben is disabled")
 		form, _ := ben.follow(wikiHome, nil)
 		if last, _ := ben.follow(form, url.Values{"username": {"ben"}, "password": {"a password"}}); last == wikiHome {
 			t.Error("the disabled user has signed in")

@@ -126,6 +126,38 @@ func grantSafeguards() map[string]safeguardCase {
 	}
 }
 
+func userSafeguards() map[string]safeguardCase {
+	const ben, token = `PUT /v1/users/ben {"password": "a long password"`, `POST /v1/user-tokens {"application": "wiki", "user": `
+	const removal, disabling = "DELETE /v1/users/ada", `PUT /v1/users/ada {"disabled": true}`
+	signedIn := func(more ...string) []string { return slices.Concat(givenSignIn, more) }
+	givenRole := []string{`PUT /v1/settings/sign_in.roles {"value": "local:ben=admin,group:staff=admin"}`}
+	givenLeaver := signedIn(grantTo("pay", "wiki", wholeApplication, "user:ada"), `POST /v1/tokens {"name": "ada", "role": "admin"}`)
+	givenSeat := signedIn(`PUT /v1/license {"text": "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nDOCUMENT_CALS;5\n"}`, `POST /v1/seats {"user": "ada"}`)
+	givenDocumentSeat := append(slices.Clone(givenSeat[:len(givenSeat)-1]), `POST /v1/seats {"user": "ada", "document": "my sales"}`)
+
+	return map[string]safeguardCase{
+		"a user is added":                   {nil, ben + "}", passesSilently, ""},
+		"a user's groups are a list":        {nil, ben + `, "groups": ["hr,pay"]}`, asksPerson, "is one name"},
+		"a token's groups are a list":       {nil, token + `"ben", "groups": ["hr,pay"]}`, asksPerson, "is one name"},
+		"a password is short":               {nil, `PUT /v1/users/ben {"password": "short"}`, warns, "easy to guess"},
+		"a new user gets access by name":    {[]string{grantTo("pay", "wiki", wholeApplication, "user:ben")}, ben + "}", warns, "through grant pay"},
+		"a new user gets a role by name":    {givenRole, ben + "}", warns, "through local:ben=admin"},
+		"a group outranks a user's role":    {givenRole, ben + `, "groups": ["staff"], "role": "viewer"}`, warns, "has the role admin"},
+		"a removed user has nothing":        {givenSignIn, removal, passesSilently, ""},
+		"a removed user loses tokens":       {givenLeaver, removal, warns, "revokes the API token ada"},
+		"a removed user empties a grant":    {givenLeaver, removal, warns, "name nobody: pay"},
+		"a removed user's access is kept":   {givenLeaver, removal + "?keep_access=true", warns, "would get access through grant pay"},
+		"a removed user keeps a seat":       {givenSeat, removal, warns, "usher license release ada"},
+		"a removed user's seat is released": {append(slices.Clip(givenSeat), "DELETE /v1/seats/users/ada"), removal, passesSilently, ""},
+		"a removed user keeps a document":   {givenDocumentSeat, removal, warns, "release ada --document 'my sales'"},
+		"a disabled user has tokens":        {givenLeaver, disabling, warns, "suspends the API token ada"},
+		"a signed-out user keeps tokens":    {givenLeaver, "POST /v1/users/ada/sign-out", warns, "usher token revoke"},
+		"a grant admits a user token":       {givenLeaver, token + `"ada"}`, passesSilently, ""},
+		"no grant admits a user token":      {givenLeaver, token + `"aad"}`, warns, "it opens nothing"},
+		"a token's user is disabled":        {signedIn(disabling), token + `"ada"}`, warns, "is suspended"},
+	}
+}
+
 func otherSafeguards() map[string]safeguardCase {
 	givenProviders := append(slices.Clip(givenSignIn), `PUT /v1/providers/own {"kind": "local"}`)
 	givenLicense := []string{`PUT /v1/license {"text": "NUMBER_OF_CLUSTER_NODES;3\n"}`, `PUT /v1/settings/license.required {"value": "true"}`}
@@ -218,7 +250,7 @@ func outcomeOf(c *Cluster, request string) (safeguardOutcome, string) {
 
 func TestSafeguards(t *testing.T) {
 	testtier.Cluster(t, "starts a cluster for each case")
-	for _, table := range []map[string]safeguardCase{applicationSafeguards(), grantSafeguards(), otherSafeguards()} {
+	for _, table := range []map[string]safeguardCase{applicationSafeguards(), grantSafeguards(), userSafeguards(), otherSafeguards()} {
 		for name, tt := range table {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()

@@ -42,28 +42,24 @@ func TestCommandsSayWhatTheirChangeMeansForAccess(t *testing.T) {
 		"grant add w --application wiki --path /a --to anyone --yes": "who can open /a in application wiki: " + staff,
 		"application add wiki --host wiki.example --engines wiki":    "who can open application wiki: " + staff,
 		"application add wiki --host *.lan --engines wiki --https":   "*.lan gets no certificate",
-		"user add eve --password-file testdata/password.txt":         "eve already has access through grant hr",
 
 		"grant remove w --yes":            staff,
 		"application list":                staff,
 		"app rollback sales":              "who can open sales: no one; an administrator admits users with usher grant add --application apps",
 		"route explain --user ada":        "usher route explain --document apps:x --user ada",
 		"user-token create ada --group a": "usher user-token create ada --application wiki --group a",
-		"user remove eve --yes":           "usher token revoke t2",
-		"user set eve --group a,b":        "for several, repeat --group",
 		"user set eve --role none":        "usher token revoke t2",
 		"console --host a.corp.internal":  "usher console --host a.corp.internal --private-ca corp.internal",
 	} {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.fillTeam()
 		server.on("GET /v1/apps/sales", api.App{Name: "sales", Document: "apps:sales", OpenTo: &api.Audience{}, Deployments: []api.Deployment{{}}})
-		eve := api.User{Row: api.Row{Etag: "1"}, Name: "eve", NamedIn: []string{"grant hr"}, Warnings: []string{"usher token revoke t2"}}
-		for _, method := range []string{"GET", "PUT", "DELETE"} {
+		eve := api.User{Row: api.Row{Etag: "1"}, Name: "eve", Warnings: []string{"usher token revoke t2"}}
+		for _, method := range []string{"GET", "PUT"} {
 			server.on(method+" /v1/users/eve", eve)
 		}
 		server.on("GET /v1/route", api.Route{Application: "default", Refused: "unused", RouteQuery: api.RouteQuery{Document: "x"}})
 		server.on("POST /v1/user-tokens", api.UserToken{User: "ada", Application: "default"})
-		server.on("GET /v1/tokens", api.List[api.Token]{Items: []api.Token{{ID: "t1", Name: "ada", State: api.TokenValid}}})
 		expectParts(t, line, runCommand(t, f, server, strings.Fields(line)...), []string{"exit 0", want},
 			[]string{"--private-ca internal", "DELETE /v1/certificates"})
 	}

@@ -83,19 +83,6 @@ func TestDrainUntilRestartWaitsForRunsBeyondItsDeadline(t *testing.T) {
 	}
 }
 
-func TestUserRemoveNamesTheSeatsThatStayAssigned(t *testing.T) {
-	f, server := newFixture(t), newFakeAPI(t)
-	server.fill()
-	server.on("GET /v1/seats", api.List[api.Seat]{Items: []api.Seat{
-		{Kind: "named", State: api.SeatAssigned, User: "night"},
-		{Kind: "document", State: api.SeatInUse, User: "night", Document: "my sales"},
-		{Kind: "document", State: api.SeatReturning, User: "night", Document: "released"},
-	}})
-
-	expectParts(t, "user remove", runCommand(t, f, server, "user", "remove", "night", "--yes"),
-		[]string{"exit 0", "run usher license release night to", "usher license release night --document 'my sales'"}, []string{"released"})
-}
-
 func TestTaskCommandsShowTheFailedPartOfASpreadRun(t *testing.T) {
 	part := func(id, node, state string) api.Occurrence {
 		return api.Occurrence{ID: id, Task: "sync", State: state, Of: "sync@1", Only: &api.Place{Node: api.Ref{Name: node}}}

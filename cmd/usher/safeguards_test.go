@@ -98,11 +98,6 @@ func applicationSafeguards() []safeguard {
 
 func accessSafeguards() []safeguard {
 	return []safeguard{{
-		name: "a user's groups are a list", from: "access.userGroups console.newUserToken",
-		command: shows(script("user add ben --group hr,pay --password-file $DIR/long"), "is one group, not a list"),
-		console: shows(submitted("new-user", "name=ben", "password=a long password", "groups=hr,pay", "role=none"), "would be one name"),
-		file:    shows(applied(`users: {ben: {groups: ["hr,pay"], password: "${secret:long}"}}`, secretsFlag), "is one name, not a list"),
-	}, {
 		name: "a grant is removed", from: "access.grantRemove console.removeGrantDialog", given: withGrant,
 		command: shows(typed("grant remove staff"), "remove grant staff", asksFirst),
 		console: shows(opened("grants/staff/remove"), "These users lose access"),
@@ -114,35 +109,15 @@ func accessSafeguards() []safeguard {
 		console: shows(submitted("rules/pay/delete"), "widens access"),
 		file:    shows(applied("rules: {}", "--prune"), "add --widen", "exit 1"),
 	}, {
-		name: "a password is short", from: "access.newPassword",
-		command: shows(script("user add ben --password-file $DIR/short"), "easy to guess", succeeded),
-		console: shows(submitted("new-user", "name=ben", "password=short", "role=none"), "easy to guess"),
-		file:    shows(applied(`users: {ben: {password: "${secret:short}"}}`, secretsFlag), "easy to guess", succeeded),
+		name: "a user is removed or disabled", from: "access.userRemove console.removeUserDialog console.disableUserDialog", given: withLeaver,
+		command: shows(typed("user remove ada"), "revokes the API token ada", "remove user ada", asksFirst),
+		console: shows(opened("users/ada/remove"), "revokes the API token ada", "Remove the user ada?"),
+		file:    shows(applied("users: {}", "--prune", "--dry-run"), "revokes the API token ada", "- users/ada"),
 	}, {
-		name: "a new user gets a former user's access", from: "access.userAdd console.putUser",
-		given:   []siteAction{mustRun("grant add pay --application wiki --to user:ben --yes")},
-		command: shows(script("user add ben --password-file $DIR/long"), "already has access through grant pay"),
-		console: shows(submitted("new-user", "name=ben", "password=a long password", "role=none"), "already has access through grant pay"),
-		file:    shows(applied(`users: {ben: {password: "${secret:long}"}}`, secretsFlag), "gets access through grant pay"),
-	}, {
-		name: "a new user gets a former user's role", from: "access.userPrint",
-		given:   []siteAction{mustRun("setting set sign_in.roles local:ben=admin")},
-		command: shows(script("user add ben --password-file $DIR/long"), "already has the entry local:ben=admin"),
-		console: shows(submitted("new-user", "name=ben", "password=a long password", "role=none"), "access through local:ben=admin"),
-		file:    shows(applied(`users: {ben: {password: "${secret:long}"}}`, secretsFlag), "gets access through local:ben=admin"),
-	}, {
-		name: "a removed user loses tokens and grants", from: "access.userRemove access.warnOfTokens console.removeUserDialog console.userChanged console.disableUserDialog",
-		given:   append(slices.Clip(withLeaver), mustRun("grant add pay --application wiki --to user:ada --yes")),
-		command: shows(script("user remove ada --yes"), "is revoked", "name nobody: pay", succeeded),
-		console: shows(submitted("users/ada/remove"), "is revoked", "name nobody: pay"),
-		file:    shows(applied("users: {}", "--prune"), "is revoked", "name nobody: pay", succeeded),
-	}, {
-		name: "a user who is signed out keeps tokens", from: "access.userSignOut console.signUserOut console.signUserOutDialog", given: withLeaver,
+		name: "a user is signed out", from: "access.userSignOut console.signUserOut console.signUserOutDialog", given: withLeaver,
 		command: shows(script("user sign-out ada --yes"), "usher token revoke", "no session has the user name", succeeded),
-		console: shows(submitted("sign-user-out", "user=ada"), "may hold these tokens", "no open session had this user name"),
+		console: shows(submitted("sign-user-out", "user=ada"), "usher token revoke", "no open session had this user name"),
 		file:    notFiled,
-	}, {
-		name: "a removed user keeps license seats", from: "access.warnOfSeats", command: ownGuard, console: harmless, file: harmless,
 	}, {
 		name: "a provider is removed", from: "access.providerRemove console.removeProviderDialog",
 		given:   []siteAction{mustRun("provider add own --kind local")},
@@ -322,11 +297,11 @@ func fileSafeguards() []safeguard {
 const passOn = "command.RequestGuarded command.caution command.ConfirmOlderAgent command.AnnounceEnding command.AnnounceEndingOf " +
 	"cluster.Apply cluster.settingImport sessions.storeApplication console.askConsent console.showCautions console.withCautions " +
 	"console.afterSetting console.applyCluster console.planDialog console.importSettings console.addCertificate console.saveGrant " +
-	"console.useProvider "
+	"console.useProvider console.userSaved "
 
 // notSafeguards lists the functions that print or refuse something without guarding a change.
 const notSafeguards = passOn + "sessions.WarnOfDefault access.grantAdd access.addLocalProvider console.putGrant " +
-	"console.refuseLists console.removeDetailsDialog " +
+	"console.newUserToken console.removeDetailsDialog " +
 	"command.Confirm command.Warn command.Run output.Warnings apps.follow cluster.printWarnings cluster.warningTest " +
 	"licenses.printNotes licenses.printUnknown licenses.licenseSign " +
 	// These only check the syntax of a field.

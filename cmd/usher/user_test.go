@@ -21,16 +21,6 @@ func TestUserSignOutWarnsIfItEndsNoSession(t *testing.T) {
 	}
 }
 
-func TestShortPasswordIsSetWithAWarning(t *testing.T) {
-	f, server := newFixture(t), newFakeAPI(t)
-	server.fill()
-	f.Stdin, f.Vars["USHER_ADDRESS"] = strings.NewReader("short\n"), server.URL
-	code, _, warning := f.Do("user", "password", "night", "--password-file", "-")
-	if code != command.ExitDone || !strings.Contains(warning, "at least 8 characters") {
-		t.Errorf("set a short password: exit %d, %q; want exit 0 and a warning", code, warning)
-	}
-}
-
 func TestUsingTheLocalProviderCreatesItUnlessThatFails(t *testing.T) {
 	const path = " /v1/providers/local"
 	missing, found := refused(404, api.CodeNotFound, "no", ""), api.Provider{Name: "local"}
@@ -57,16 +47,5 @@ func TestRoleFlagRefusesUnknownRolesAndNamesAnEntryThatWins(t *testing.T) {
 	server.on("PUT /v1/users/ada", ada)
 	expectParts(t, "unknown", runCommand(t, f, server, "user", "add", "ada", "--role", "boss"), []string{"exit 2", "author"}, []string{"PUT"})
 	expectParts(t, "removed", runCommand(t, f, server, "user", "set", "ada", "--role", ""),
-		[]string{`{"groups":["it"],"role":"none"}`, "has the entry group:it=admin"}, nil)
-}
-
-func TestUserSignOutNamesTheUsersAPITokens(t *testing.T) {
-	f, server := newFixture(t), newFakeAPI(t)
-	server.fill()
-	server.on("GET /v1/tokens", api.List[api.Token]{Items: []api.Token{{ID: "t1", State: api.TokenValid, By: "user:corp/ada@corp.example"}}})
-	f.Vars["USHER_ADDRESS"] = server.URL
-
-	if _, _, warning := f.Do("user", "sign-out", "ada@corp.example", "--yes"); !strings.Contains(warning, "usher token revoke t1") {
-		t.Errorf("user sign-out warns %q, want the command that revokes the token that the user has created", warning)
-	}
+		[]string{`{"groups":["it"],"role":"none"}`}, nil)
 }

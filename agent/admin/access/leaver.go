@@ -1,15 +1,15 @@
 package access
 
 import (
-	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/hint"
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -19,7 +19,8 @@ type Leaver struct {
 	Config fsm.View // has the settings and grants; it may be a draft
 	Name   string
 	Caller rest.Caller
-	Now    time.Time
+
+	locale.Locale // the caller's language, and the time
 }
 
 // RemovalScope says what the removal of a user may end.
@@ -33,7 +34,7 @@ type RemovalScope struct {
 func (l Leaver) Removal(scope RemovalScope) (cmd *fsm.RemoveUser, effects []string) {
 	cmd = &fsm.RemoveUser{Name: l.Name}
 	// Below that level, the command cannot do more, and the caller is warned of what stays.
-	if l.Stored.FeatureLevel() < fsm.LevelLeavers || l.Stored.User(l.Name) == nil {
+	if l.Stored.FeatureLevel() < fsm.LevelLeavers {
 		return cmd, nil
 	}
 
@@ -46,7 +47,7 @@ func (l Leaver) Removal(scope RemovalScope) (cmd *fsm.RemoveUser, effects []stri
 		cmd.Roles = grant.RolesByName(l.Config, l.Name)
 	}
 	for _, entry := range cmd.Roles {
-		effects = append(effects, grant.SettingRoles+" loses the entry "+entry)
+		effects = append(effects, l.T("removing user %s drops %s from sign_in.roles", l.Name, entry))
 	}
 	if !scope.Tokens {
 		return cmd, effects
@@ -54,13 +55,13 @@ func (l Leaver) Removal(scope RemovalScope) (cmd *fsm.RemoveUser, effects []stri
 
 	for _, t := range l.apiTokens(scope.AllTokens) {
 		cmd.Tokens = append(cmd.Tokens, t.ID)
-		effects = append(effects, describeToken(t)+" is revoked")
+		effects = append(effects, l.T("removing user %s revokes the API token %s (%s, role %s)", l.Name, t.Name, t.ID, t.Role))
 	}
 	_, ofPrograms := tokensOf(l.Stored, l.Name, l.Now)
 	for _, t := range ofPrograms {
 		if scope.AllTokens || t.User == l.Name {
 			cmd.Tokens = append(cmd.Tokens, t.ID)
-			effects = append(effects, fmt.Sprintf("the token %s for programs of %s is revoked", t.ID, t.User))
+			effects = append(effects, l.T("removing user %s revokes the token %s for programs of %s", l.Name, t.ID, t.User))
 		}
 	}
 	return cmd, effects
@@ -87,10 +88,10 @@ func (l Leaver) dropGrantees(cmd *fsm.RemoveUser) (effects []string) {
 	}
 
 	if len(shared) > 0 {
-		effects = append(effects, fmt.Sprintf("these grants no longer name %s: %s", l.Name, excerpt.List(shared, 20, ", ")))
+		effects = append(effects, l.T("removing user %s drops the name from these grants: %s", l.Name, excerpt.List(shared, 20, ", ")))
 	}
 	if len(emptied) > 0 {
-		effects = append(effects, fmt.Sprintf("these grants named only %s, and stay, but name nobody: %s", l.Name, excerpt.List(emptied, 20, ", ")))
+		effects = append(effects, l.T("removing user %s leaves these grants to name nobody: %s", l.Name, excerpt.List(emptied, 20, ", ")))
 	}
 	return effects
 }
@@ -109,7 +110,7 @@ func (l Leaver) SetDisabled(cmd *fsm.PutUser, disabled *bool) (effects []string)
 	}
 	for _, t := range l.apiTokens(false) {
 		cmd.Suspend = append(cmd.Suspend, t.ID)
-		effects = append(effects, describeToken(t)+" is suspended")
+		effects = append(effects, l.T("disabling user %s suspends the API token %s (%s, role %s)", l.Name, t.Name, t.ID, t.Role))
 	}
 	return effects
 }
@@ -127,6 +128,46 @@ func (l Leaver) apiTokens(all bool) []api.Token {
 	})
 }
 
-func describeToken(t api.Token) string {
-	return fmt.Sprintf("the API token %s (%s, role %s)", t.Name, t.ID, t.Role)
+// Seats returns a sentence for each license seat that stays assigned to the user after a removal.
+func (l Leaver) Seats() (out []string) {
+	for a := range l.Stored.Assignments() {
+		if a.User != l.Name || a.Released != 0 || a.Gone {
+			continue
+		}
+
+		release := "usher license release " + hint.Local().Quote(a.User)
+		if a.Document != "" {
+			release += " --document " + hint.Local().Quote(a.Document)
+		}
+		out = append(out, l.T("%s keeps a license seat; run %s to start its quarantine, after which another user can have it", l.Name, release))
+	}
+	return out
+}
+
+// remainingTokens returns a sentence for each valid token that the user may hold.
+func (l Leaver) remainingTokens() (out []string) {
+	own, ofPrograms := tokensOf(l.Stored, l.Name, l.Now)
+	for _, t := range own {
+		if t.State == api.TokenValid {
+			out = append(out, keptToken(l.Locale, t, l.Name))
+		}
+	}
+	for _, t := range ofPrograms {
+		if t.State == api.TokenValid {
+			out = append(out, keptUserToken(l.Locale, t, l.Name))
+		}
+	}
+	return out
+}
+
+// LeaverOf returns the Leaver for a request about a user in a stored state.
+func LeaverOf(c *rest.Call, v fsm.View, name string) Leaver {
+	return Leaver{Stored: v, Config: v, Name: name, Caller: c.Caller, Locale: c.Locale()}
+}
+
+// warn adds sentences to the cautions of a request.
+func warn(c *rest.Call, texts ...string) {
+	for _, text := range texts {
+		c.Caution(api.Caution{Text: text})
+	}
 }

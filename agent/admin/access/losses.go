@@ -10,12 +10,13 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // LossWarnings names the roles and groups that a change takes from users, and the tokens that keep them. The first state must be a stored
 // one, which has the tokens. ended lists the IDs of the tokens that the change revokes or suspends.
-func LossWarnings(before, after fsm.View, now time.Time, ended ...string) (out []string) {
+func LossWarnings(l locale.Locale, before, after fsm.View, ended ...string) (out []string) {
 	dropped := grant.DroppedRoles(before, after)
 	if len(dropped) > 0 {
 		out = append(out, fmt.Sprintf("%s no longer has these entries: %s", grant.SettingRoles, strings.Join(dropped, ", ")))
@@ -36,7 +37,7 @@ func LossWarnings(before, after fsm.View, now time.Time, ended ...string) (out [
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		out = append(out, userLosses(before, after, name, now, ended)...)
+		out = append(out, userLosses(l, before, after, name, ended)...)
 	}
 	return out
 }
@@ -52,7 +53,7 @@ func rights(v fsm.View, name string) (role fsm.Role, groups []string) {
 }
 
 // userLosses is LossWarnings for one user.
-func userLosses(before, after fsm.View, name string, now time.Time, ended []string) (out []string) {
+func userLosses(l locale.Locale, before, after fsm.View, name string, ended []string) (out []string) {
 	oldRole, oldGroups := rights(before, name)
 	role, groups := rights(after, name)
 	losesRole := oldRole != "" && !role.Includes(oldRole)
@@ -68,12 +69,11 @@ func userLosses(before, after fsm.View, name string, now time.Time, ended []stri
 		out = append(out, fmt.Sprintf("user %s is no longer in these groups: %s", name, strings.Join(left, ", ")))
 	}
 
-	own, ofPrograms := tokensOf(before, name, now)
+	own, ofPrograms := tokensOf(before, name, l.Now)
 	for _, t := range own {
 		keepsRole := losesAll || losesRole && !role.Includes(fsm.Role(t.Role))
 		if keepsRole && t.State == api.TokenValid && !slices.Contains(ended, t.ID) {
-			out = append(out, fmt.Sprintf("the API token %s (created by %s) keeps the role %s; if %s holds it, run usher token revoke %s",
-				t.Name, t.By, t.Role, name, t.ID))
+			out = append(out, keptToken(l, t, name))
 		}
 	}
 
@@ -88,12 +88,19 @@ func userLosses(before, after fsm.View, name string, now time.Time, ended []stri
 		keepsGroup := slices.ContainsFunc(t.Groups, func(group string) bool { return hasLeft(grant.Group(group)) })
 		wasAdmin := losesRole && oldRole == fsm.RoleAdmin
 		if losesAll || keepsGroup || wasAdmin {
-			out = append(out, fmt.Sprintf("a token for programs of %s (created by %s) keeps its access and its groups (%s); "+
-				"if %s holds it, run usher user-token revoke %s",
-				t.User, t.By, cmp.Or(strings.Join(t.Groups, ", "), "none"), name, t.ID))
+			out = append(out, keptUserToken(l, t, name))
 		}
 	}
 	return out
+}
+
+func keptToken(l locale.Locale, t api.Token, user string) string {
+	return l.T("the API token %s (created by %s) keeps the role %s; if %s holds it, run usher token revoke %s", t.Name, t.By, t.Role, user, t.ID)
+}
+
+func keptUserToken(l locale.Locale, t api.UserToken, user string) string {
+	return l.T("a token for programs of %s (created by %s) keeps its access and its groups (%s); if %s holds it, run usher user-token revoke %s",
+		t.User, t.By, cmp.Or(strings.Join(t.Groups, ", "), l.T("none")), user, t.ID)
 }
 
 // tokensOf returns the tokens that a user may hold; see grant.TokensOf.

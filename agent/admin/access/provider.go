@@ -301,7 +301,13 @@ func (h *handlers) tryProvider(c *rest.Call, v fsm.View, p api.Provider, in api.
 }
 
 func signOutUser(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
-	_, err := c.Propose(&fsm.SignOutUser{User: rest.CanonicalUser(c.Backend().View(), c.Request.PathValue("user"))})
+	v := c.Backend().View()
+	name := rest.CanonicalUser(v, c.Request.PathValue("user"))
+	if c.Caller.Role == fsm.RoleAdmin { // Others may not list tokens.
+		warn(c, LeaverOf(c, v, name).remainingTokens()...)
+	}
+
+	_, err := c.Propose(&fsm.SignOutUser{User: name})
 	return api.Nothing{}, err
 }
 

@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -27,7 +28,7 @@ func (h *handlers) userRoutes() []rest.Route {
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser,
 			"Create, update, disable or enable a local user; a new password signs the user out", h.putUser, rest.WithCondition),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove a local user, with their access and their tokens", removeUser,
-			rest.WithCondition, rest.WithQuery("keep_access", "leave the name in grants and roles"),
+			rest.WithCondition, rest.WithPreview, rest.WithQuery("keep_access", "leave the name in grants and roles"),
 			rest.WithQuery("revoke_tokens", "revoke all tokens that the user has created, except the caller's")),
 	}
 }
@@ -72,16 +73,21 @@ func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
 
 	before := c.Backend().View()
 	put := &fsm.PutUser{User: row, If: c.Condition.Match, Role: fsm.Role(in.Role)}
-	leaver := Leaver{Stored: before, Config: before, Name: row.Name, Caller: c.Caller, Now: c.Now()}
-	effects := leaver.SetDisabled(put, in.Disabled)
+	c.Caution(safeguard.Lists(c.Locale(), in.Groups, cmp.Or(before.User(row.Name), &fsm.User{}).Groups)...)
+	c.Caution(safeguard.ShortPassword(c.Locale(), row.Name, in.Password)...)
+	warn(c, LeaverOf(c, before, row.Name).SetDisabled(put, in.Disabled)...)
+	if after, err := before.Preview(put); err == nil { // Otherwise the state machine rejects the command too.
+		changed, _ := userIn(after, row.Name)
+		c.Caution(append(c.Trial(before, after).InheritedAccess(), safeguard.OutrankedRole(c.Locale(), changed, in.Role)...)...)
+	}
+
 	if _, err := c.Propose(put); err != nil {
 		return api.User{}, err
 	}
 
 	out, err := userIn(c.View, row.Name)
-	out.Effects = effects
 	if before.User(row.Name) != nil {
-		out.Warnings = userLosses(before, c.View, row.Name, c.Now(), put.Suspend)
+		out.Warnings = userLosses(c.Locale(), before, c.View, row.Name, put.Suspend)
 	} else if provider := fsm.SignInProvider.In(c.View); provider != "" && !grant.UsesPasswordForm(c.View) {
 		out.Warnings = []string{fmt.Sprintf("user %s cannot sign in while provider %s is in use, because that has its own sign-in page",
 			row.Name, provider)}
@@ -89,30 +95,25 @@ func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
 	return out, err
 }
 
-func removeUser(c *rest.Call, _ api.Nothing) (api.User, error) {
+func removeUser(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	keepAccess, keepErr := c.BoolParam("keep_access")
 	allTokens, tokensErr := c.BoolParam("revoke_tokens")
 	before, readErr := c.Read()
 	if err := cmp.Or(keepErr, tokensErr, readErr); err != nil {
-		return api.User{}, err
+		return api.Nothing{}, err
 	}
 
 	name := rest.CanonicalUser(before, c.Request.PathValue("user"))
-	leaver := Leaver{Stored: before, Config: before, Name: name, Caller: c.Caller, Now: c.Now()}
+	leaver := LeaverOf(c, before, name)
 	remove, effects := leaver.Removal(RemovalScope{Grants: !keepAccess, Roles: !keepAccess, Tokens: true, AllTokens: allTokens})
 	remove.If, remove.KeepRole = c.Condition.Match, keepAccess
-	if _, err := c.Propose(remove); err != nil {
-		return api.User{}, err
-	}
 
-	// The user is unknown if this request repeats an earlier one.
-	out, _ := userIn(before, name)
-	out.Effects = effects
-	out.Warnings = userLosses(before, c.View, name, c.Now(), remove.Tokens)
-	if namedIn := grant.NamedIn(c.View, name); len(namedIn) > 0 {
-		out.Warnings = append(out.Warnings, "a new user named "+name+" would get access through "+strings.Join(namedIn, ", "))
+	// If the preview fails, the state machine rejects the command too, or returns the result of a repeated request.
+	if after, err := before.Preview(remove); err == nil {
+		warn(c, slices.Concat(effects, userLosses(c.Locale(), before, after, name, remove.Tokens), leaver.Seats())...)
 	}
-	return out, nil
+	_, err := c.Propose(remove)
+	return api.Nothing{}, err
 }
 
 // maxUserTokenTTL is a day less than the state machine's limit, to allow for clock differences between nodes.
@@ -167,14 +168,17 @@ func (h *handlers) createUserToken(c *rest.Call, in api.UserTokenSpec) (api.NewU
 		return api.NewUserToken{}, err
 	}
 	name := rest.CanonicalUser(before, in.User)
+	c.Caution(safeguard.Lists(c.Locale(), in.Groups, nil)...)
 	if local := grant.LocalUser(before, account.LocalPrefix+name); local != nil && in.Groups == nil {
 		in.Groups = local.Groups
 	}
 
-	res, err := c.Propose(&fsm.CreateUserToken{Token: fsm.UserToken{
+	token := fsm.UserToken{
 		ID: id, Hash: hash[:], User: name, Groups: in.Groups,
 		Application: cmp.Or(in.Application, fsm.DefaultApplication), Note: in.Note, Expires: fsm.StampOf(c.Now().Add(ttl)),
-	}})
+	}
+	c.Caution(safeguard.RefusedToken(c.Locale(), before, &token)...)
+	res, err := c.Propose(&fsm.CreateUserToken{Token: token})
 	if err != nil {
 		return api.NewUserToken{}, err
 	}

@@ -150,7 +150,7 @@ func settingWarnings(c *rest.Call, before fsm.View, keys ...string) []string {
 	after := c.View
 	out := unreachedWarnings(after, keys...)
 	if len(grant.DroppedRoles(before, after)) > 0 {
-		out = append(out, access.LossWarnings(before, after, c.Now())...)
+		out = append(out, access.LossWarnings(c.Locale(), before, after)...)
 	}
 	if fsm.SignInProvider.In(before) != fsm.SignInProvider.In(after) {
 		out = append(out, access.LocalUserWarnings(before, after)...)

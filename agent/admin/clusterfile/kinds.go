@@ -302,9 +302,7 @@ func putUser(p *planner, name string, in userEntry) error {
 
 	p.caution(safeguard.Lists(p.call.Locale(), in.Groups, cmp.Or(old, &fsm.User{}).Groups))
 	put := &fsm.PutUser{User: fsm.User{Name: name, Groups: in.Groups, Hash: hash}}
-	for _, effect := range p.leaver(name).SetDisabled(put, in.Disabled) {
-		p.warn("user %s is disabled, so %s", name, effect)
-	}
+	p.warnings = append(p.warnings, p.leaver(name).SetDisabled(put, in.Disabled)...)
 	p.endedTokens = append(p.endedTokens, put.Suspend...)
 	return p.do(put)
 }
@@ -313,15 +311,13 @@ func putUser(p *planner, name string, in userEntry) error {
 func removeUser(p *planner, name string) error {
 	isRestore := p.in.KeepSecrets
 	remove, effects := p.leaver(name).Removal(access.RemovalScope{Grants: !p.has["grants"], Roles: !p.has["settings"], Tokens: !isRestore})
-	for _, effect := range effects {
-		p.warn("user %s is removed, so %s", name, effect)
-	}
+	p.warnings = slices.Concat(p.warnings, effects, p.leaver(name).Seats())
 	p.endedTokens = append(p.endedTokens, remove.Tokens...)
 	return p.do(remove)
 }
 
 func (p *planner) leaver(name string) access.Leaver {
-	return access.Leaver{Stored: p.before, Config: p.draft.View(), Name: name, Caller: p.call.Caller, Now: p.call.Now()}
+	return access.Leaver{Stored: p.before, Config: p.draft.View(), Name: name, Caller: p.call.Caller, Locale: p.call.Locale()}
 }
 
 func grantOf(_ fsm.View, g *fsm.Grant) any {

@@ -92,9 +92,8 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 	trial.Entries = after.Catalogue
 	p.warnOfLockouts(after)
 	p.caution(append(trial.Cautions(), review.Cautions...))
-	p.warnOfUsers(after)
 	p.warnOfGrants(after)
-	p.warnings = append(p.warnings, access.LossWarnings(p.before, after, p.call.Now(), p.endedTokens...)...)
+	p.warnings = append(p.warnings, access.LossWarnings(p.call.Locale(), p.before, after, p.endedTokens...)...)
 	p.warnOfUnusedSecrets()
 
 	widens := slices.Concat(trial.Widenings(), omittedHTTPS(p.before, after), p.omittedSeats())

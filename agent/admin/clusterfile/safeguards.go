@@ -3,11 +3,8 @@ package clusterfile
 import (
 	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -48,27 +45,4 @@ func omittedHTTPS(before, after fsm.View) (out []api.Widening) {
 		}
 	}
 	return out
-}
-
-// warnOfUsers gives the warnings of usher user add and usher user remove. Only what names a user both before and after counts, because a
-// file that adds a user with a grant means that grant.
-func (p *planner) warnOfUsers(after fsm.View) {
-	names := namesOf(fsm.View.Users, func(u *fsm.User) string { return u.Name })
-	for _, name := range union(names(p.before), names(after)) {
-		isNew, isRemoved := p.before.User(name) == nil, after.User(name) == nil
-		if !isNew && !isRemoved {
-			continue
-		}
-
-		former := grant.NamedIn(p.before, name)
-		lasting := slices.DeleteFunc(grant.NamedIn(after, name), func(in string) bool { return !slices.Contains(former, in) })
-		_, entry := grant.RoleOf(after, grant.Account{Name: name, In: grant.MemberOf(nil), Local: after.User(name)})
-		if safeguard.InheritsRole(entry, "") && slices.Contains(fsm.SignInRoles.In(p.before), entry) {
-			lasting = append(lasting, entry)
-		}
-
-		if len(lasting) > 0 {
-			p.warn("any user named %s gets access through %s; check that this is intended", name, strings.Join(lasting, ", "))
-		}
-	}
 }

@@ -148,9 +148,7 @@ func (p *planner) passwordHash(ref string, old *fsm.User) (string, error) {
 		return value, password.CheckHash(value)
 	}
 
-	if safeguard.IsShortPassword(value) {
-		p.warn("the password of user %s is easy to guess; use at least %d characters", p.current.name, password.MinLength)
-	}
+	p.caution(safeguard.ShortPassword(p.call.Locale(), p.current.name, value))
 	return p.passwords.Hash(p.call.Ctx, value)
 }
 

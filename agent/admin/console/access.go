@@ -2,7 +2,6 @@ package console
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -65,17 +64,6 @@ func (v *request) changesText(changes []api.AccessChange) (out []string) {
 		}
 	}
 	return out
-}
-
-// refuseLists returns an error for a field if one of its names was probably meant as several. Stored names are accepted, so that they do
-// not block other changes.
-func (v *request) refuseLists(name string, entered, stored []string) error {
-	for _, one := range entered {
-		if grant.LooksLikeList(one) && !slices.Contains(stored, one) {
-			return &fieldError{name, v.T("%s would be one name. Enter each name on its own line, without commas.", one)}
-		}
-	}
-	return nil
 }
 
 func (v *request) knownApplications() (grant.Applications, error) {

@@ -357,9 +357,6 @@ func newUserToken(v *request, form url.Values) (*pageModel, error) {
 	if form.Has("application") && form.Get("application") == "" {
 		return nil, &fieldError{"application", v.T("This field is required.")}
 	}
-	if err := v.refuseLists("groups", lines(form.Get("groups")), nil); err != nil {
-		return nil, err
-	}
 
 	var groups []string // An empty field means a local user's own groups.
 	groups = append(groups, lines(form.Get("groups"))...)

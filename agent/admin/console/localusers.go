@@ -6,9 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/password"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -76,9 +74,6 @@ func putUser(v *request, form url.Values) (*pageModel, error) {
 	}
 	groups := lines(form.Get("groups"))
 	stored, _ := v.api.User(v.ctx(), name) // A new user has none.
-	if err := v.refuseLists("groups", groups, stored.Groups); err != nil {
-		return nil, err
-	}
 
 	// An unchanged role is left out, because it may come from a group, and must not become the user's own.
 	change := api.UserChange{Groups: groups, Password: form.Get("password")}
@@ -90,25 +85,7 @@ func putUser(v *request, form url.Values) (*pageModel, error) {
 		options = sparingPages(form, only)
 	}
 	u, err := v.api.PutUser(v.ctx(), name, change, options...)
-
-	if safeguard.IsShortPassword(change.Password) {
-		u.Warnings = append(u.Warnings, v.T("This password is easy to guess. Use at least %d characters.", password.MinLength))
-	}
-	inherited := u.NamedIn
-	if safeguard.InheritsRole(u.Rule, change.Role) {
-		inherited = append(inherited, u.Rule)
-	}
-	if stored.Name == "" && len(inherited) > 0 {
-		u.Warnings = append(u.Warnings, v.T("This name already has access through %s. Check that this is meant for the new user.",
-			strings.Join(inherited, ", ")))
-	}
-	if change.Role != "" && u.Role != "" && u.Role != change.Role {
-		u.Warnings = append(u.Warnings, v.T("The user has the role %s, because sign_in.roles also has the entry %s.", u.Role, u.Rule))
-	}
-	if err != nil || len(u.Warnings) == 0 {
-		return redirectTo(at("people")), err
-	}
-	return v.warned(v.T("The user %s is saved", u.Name), at("people"), u.Warnings...), nil
+	return v.userSaved(u), err
 }
 
 func disableUserDialog(v *request) (*dialog, error) {
@@ -136,14 +113,14 @@ func setDisabled(disabled bool) func(*request, url.Values) (*pageModel, error) {
 			return nil, err
 		}
 		u, err = v.api.PutUser(v.ctx(), u.Name, api.UserChange{Groups: u.Groups, Disabled: &disabled}, api.IfMatch(u.Etag))
-		return v.userChanged(v.T("The user %s is saved", u.Name), u), err
+		return v.userSaved(u), err
 	}
 }
 
-// userChanged returns a page with what the API says about the change of a user, or the list of users if it says nothing.
-func (v *request) userChanged(title string, u api.User) *pageModel {
-	if notes := slices.Concat(u.Effects, u.Warnings); len(notes) > 0 {
-		return v.warned(title, at("people"), notes...)
+// userSaved returns a page with the rights that a change has taken from a user, or the list of users if there are none.
+func (v *request) userSaved(u api.User) *pageModel {
+	if len(u.Warnings) > 0 {
+		return v.warned(v.T("The user %s is saved", u.Name), at("people"), u.Warnings...)
 	}
 	return redirectTo(at("people"))
 }
@@ -151,13 +128,10 @@ func (v *request) userChanged(title string, u api.User) *pageModel {
 func removeUserDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("user")
 	_, err := v.api.User(v.ctx(), name)
+	_ = v.api.RemoveUser(v.ctx(), name, api.Preview()) // The change itself reports any error.
 	return &dialog{
 		Title: v.T("Remove the user %s?", name),
-		Text: []string{
-			v.T("The user is signed out, and can no longer sign in."),
-			v.T("While local users can sign in, the name is dropped from grants and roles, and the tokens that are named after the user " +
-				"and the admin tokens that the user has created are revoked."),
-		},
+		Text:  []string{v.T("The user is signed out, and can no longer sign in.")},
 		Fields: []field{
 			{Name: "keep-access", Label: v.T("Leave the name in grants and roles"), Kind: "check"},
 			{Name: "revoke-tokens", Label: v.T("Also revoke the other tokens that the user has created"), Kind: "check"},
@@ -167,10 +141,8 @@ func removeUserDialog(v *request) (*dialog, error) {
 }
 
 func removeUser(v *request, form url.Values) (*pageModel, error) {
-	name := v.r.PathValue("user")
 	how := api.UserRemoval{KeepAccess: form.Get("keep-access") != "", RevokeTokens: form.Get("revoke-tokens") != ""}
-	u, err := v.api.RemoveUserWith(v.ctx(), name, how)
-	return v.userChanged(v.T("The user %s is removed", name), u), err
+	return redirectTo(at("people")), v.api.RemoveUserWith(v.ctx(), v.r.PathValue("user"), how)
 }
 
 func localProviderDialog(v *request) (*dialog, error) {

@@ -7,32 +7,8 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/engine/apps"
 )
-
-// remainingTokens returns a sentence that names the tokens which a user may hold after a sign-out or a removal, or none.
-func (v *request) remainingTokens(user string) []string {
-	tokens, err := api.All(v.ctx(), v.api.Tokens)
-	userTokens, userErr := api.All(v.ctx(), v.api.UserTokens)
-	if err != nil || userErr != nil { // The user's access must end even then.
-		return []string{v.T("The user's tokens could not be listed. Check the page Credentials.")}
-	}
-
-	var names []string
-	own, ofPrograms := grant.TokensOf(user, tokens.Items, userTokens.Items)
-	for _, t := range own {
-		names = append(names, t.Name+" ("+t.ID+")")
-	}
-	for _, t := range ofPrograms {
-		names = append(names, t.User+" ("+t.ID+")")
-	}
-
-	if len(names) == 0 {
-		return nil
-	}
-	return []string{v.T("The user may hold these tokens, which stay valid until you revoke them: %s", strings.Join(names, ", "))}
-}
 
 // checkSavedFiles asks before an upload adds data: true to an app that has saved files. It returns a warning if the app goes on losing them.
 func (v *request) checkSavedFiles(a api.App, upload fs.FS, form url.Values) (warning string, _ error) {

@@ -107,13 +107,8 @@ func signUserOut(v *request, form url.Values) (*pageModel, error) {
 		return nil, err
 	}
 
-	tokens := v.remainingTokens(user)
-	switch {
-	case listErr == nil && len(open.Items)+len(open.Missing) == 0:
-		noSession := v.T("The sign-out is recorded, but no open session had this user name. Check its spelling and case.")
-		return nil, &fieldError{Field: "user", Text: strings.Join(append([]string{noSession}, tokens...), " ")}
-	case len(tokens) > 0:
-		return v.warned(v.T("The user %s is signed out", user), at("access"), tokens...), nil
+	if listErr == nil && len(open.Items)+len(open.Missing) == 0 {
+		return nil, &fieldError{"user", v.T("The sign-out is recorded, but no open session had this user name. Check its spelling and case.")}
 	}
 	return redirectTo(at("people")), nil
 }

@@ -35,7 +35,8 @@ func (t Trial) Cautions() (out []api.Caution) {
 			out = append(out, t.removal(old.Name)...)
 		}
 	}
-	return slices.Concat(out, t.providerSwitch(), t.unknownSignInHost(), t.staleSignInHost(), t.uselessRules(), t.lateBypasses())
+	return slices.Concat(out, t.providerSwitch(), t.unknownSignInHost(), t.staleSignInHost(), t.uselessRules(), t.lateBypasses(),
+		t.InheritedAccess())
 }
 
 // Widenings lists the ways in which the change may admit requests that are refused now; see grant.Widened.

@@ -62,6 +62,8 @@ func explainAccess(r *api.Route, v fsm.View, path string, groups []string) error
 		r.Refused = "application default has no engine, so it serves no one; this says nothing about the other applications"
 	case a != nil && a.Maintenance != "":
 		r.Refused = "application " + a.Name + " is in maintenance"
+	case fsm.UserSource.In(v.For(a)) == fsm.SourceSignIn && grant.IsDisabled(v, r.User):
+		r.Refused = "user " + r.User + " is disabled, and cannot sign in"
 	case d.Refused == page.AmbiguousURL:
 		r.Refused = "engines could read this address in different ways, so no grant applies to it"
 	case d.Refused != nil && v.Access(a) == fsm.AccessGranted:

@@ -200,6 +200,9 @@ func (h *Holder) next(i int) int {
 	return i
 }
 
+// HasGrant reports whether any grant applies to the user.
+func (h *Holder) HasGrant() bool { return h.next(0) < len(h.set.all) }
+
 // Nobody returns the Holder for anonymous users.
 func (s *Set) Nobody() *Holder { return s.nobody }
 

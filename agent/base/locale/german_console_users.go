@@ -24,7 +24,6 @@ func germanConsoleUsers() map[string]string {
 		"Enable":                             "Entsperren",
 		"Disable the user %s?":               "Den Benutzer %s sperren?",
 		"Enable the user %s?":                "Den Benutzer %s entsperren?",
-		"The user %s is removed":             "Der Benutzer %s ist entfernt",
 		"Leave the name in grants and roles": "Den Namen in Berechtigungen und Rollen belassen",
 
 		"Also revoke the other tokens that the user has created": "Auch die übrigen Tokens widerrufen, die der Benutzer erstellt hat",
@@ -34,9 +33,37 @@ func germanConsoleUsers() map[string]string {
 			"Tokens gelten wieder.",
 		"The user is signed out, and cannot sign in. The user's own tokens are suspended. Grants and roles stay.": "Der Benutzer wird " +
 			"abgemeldet und kann sich nicht anmelden. Seine eigenen Tokens werden ausgesetzt. Berechtigungen und Rollen bleiben.",
-		"While local users can sign in, the name is dropped from grants and roles, and the tokens that are named after the user " +
-			"and the admin tokens that the user has created are revoked.": "Solange sich lokale Benutzer anmelden können, wird der Name aus " +
-			"Berechtigungen und Rollen entfernt. Tokens mit seinem Namen und von ihm erstellte Admin-Tokens werden dann widerrufen.",
+		"the password of user %s is easy to guess; use at least %d characters": "" +
+			"das Passwort von %s ist leicht zu erraten; verwenden Sie mindestens %d Zeichen",
+		"the name %s already has access through %s; check that this is meant for the new user": "" +
+			"der Name %s hat bereits Zugriff über %s; prüfen Sie, ob das für den neuen Benutzer gelten soll",
+		"a new user named %s would get access through %s": "" +
+			"ein neuer Benutzer namens %s bekäme Zugriff über %s",
+		"%s has the role %s, because sign_in.roles also has the entry %s": "" +
+			"%s hat die Rolle %s, weil sign_in.roles auch den Eintrag %s enthält",
+		"the token is suspended until user %s is enabled": "" +
+			"das Token ist ausgesetzt, bis der Benutzer %s entsperrt wird",
+		"no grant of application %s admits user %s or a group of this token, so it opens nothing; check the name and the groups": "" +
+			"keine Berechtigung der Anwendung %s gilt für %s oder eine Gruppe dieses Tokens; prüfen Sie den Namen und die Gruppen",
+		"removing user %s drops %s from sign_in.roles": "" +
+			"mit dem Benutzer %s wird %s aus sign_in.roles entfernt",
+		"removing user %s revokes the API token %s (%s, role %s)": "" +
+			"das Entfernen von %s widerruft das API-Token %s (%s, Rolle %s)",
+		"disabling user %s suspends the API token %s (%s, role %s)": "" +
+			"das Sperren von %s setzt das API-Token %s (%s, Rolle %s) aus",
+		"removing user %s revokes the token %s for programs of %s": "" +
+			"das Entfernen von %s widerruft das Token %s für Programme von %s",
+		"removing user %s drops the name from these grants: %s": "" +
+			"das Entfernen von %s streicht den Namen aus diesen Berechtigungen: %s",
+		"removing user %s leaves these grants to name nobody: %s": "" +
+			"nach dem Entfernen von %s gelten diese Berechtigungen für niemanden: %s",
+		"%s keeps a license seat; run %s to start its quarantine, after which another user can have it": "" +
+			"%s behält einen Lizenzplatz; starten Sie mit %s die Quarantäne, nach der ihn ein anderer Benutzer bekommen kann",
+		"the API token %s (created by %s) keeps the role %s; if %s holds it, run usher token revoke %s": "" +
+			"das API-Token %s (erstellt von %s) behält die Rolle %s; falls %s es besitzt, widerrufen Sie es mit usher token revoke %s",
+		"a token for programs of %s (created by %s) keeps its access and its groups (%s); if %s holds it, run usher user-token revoke %s": "" +
+			"ein Token für Programme von %s (erstellt von %s) behält seinen Zugriff und seine Gruppen (%s); " +
+			"falls %s es besitzt, widerrufen Sie es mit usher user-token revoke %s",
 
 		"The user %s is saved":                "Der Benutzer %s ist gespeichert",
 		"none: opens applications only":       "keine: öffnet nur Anwendungen",
@@ -47,8 +74,6 @@ func germanConsoleUsers() map[string]string {
 			"Namen, durch Kommas getrennt. Mit der Rolle author stellt das Token nur diese bereit.",
 		"A token that is limited to node tags or tasks cannot access apps.": "" +
 			"Ein Token, das auf Knoten-Tags oder Aufgaben beschränkt ist, hat keinen Zugriff auf Apps.",
-		"The user has the role %s, because sign_in.roles also has the entry %s.": "" +
-			"Der Benutzer hat die Rolle %s, weil sign_in.roles auch den Eintrag %s enthält.",
 		"Users sign in with the provider %s now. This change signs everyone out.": "" +
 			"Die Benutzer melden sich derzeit über den Anbieter %s an. Diese Änderung meldet alle ab.",
 
@@ -75,10 +100,6 @@ func germanConsoleUsers() map[string]string {
 			"auch die Adressen, die keine Berechtigung nennt (nicht bestätigt)",
 		"The name of an app or a document. You can use the wildcards * and ?.": "" +
 			"Der Name einer App oder eines Dokuments. Sie können die Platzhalter * und ? verwenden.",
-		"%s would be one name. Enter each name on its own line, without commas.": "" +
-			"%s wäre ein einziger Name. Geben Sie jeden Namen in einer eigenen Zeile und ohne Kommas ein.",
-		"The user may hold these tokens, which stay valid until you revoke them: %s": "" +
-			"Der Benutzer besitzt möglicherweise diese Token, die gültig bleiben, bis Sie sie widerrufen: %s",
 
 		"%d active":                "%d aktiv",
 		"%d allowed":               "%d erlaubt",

@@ -36,7 +36,7 @@ func TestGermanCatalogMatchesTheTextsInUse(t *testing.T) {
 	for _, pattern := range []string{
 		"locale.go", "../../engine/apps/page.go", "../../door/*.go", problemFile, "../../door/signin/*.go", "../../door/portal/*.go",
 		"../../door/portal/*.html", "../../door/ending/*.go", "../../admin/console/*.go", "../../admin/console/pages/*.html",
-		"../../admin/safeguard/*.go",
+		"../../admin/safeguard/*.go", "../../admin/access/leaver.go", "../../admin/access/losses.go",
 	} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {

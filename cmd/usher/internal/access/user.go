@@ -8,10 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
-	"github.com/ushercluster/usher/agent/auth/password"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -74,15 +72,6 @@ func userCommand(p *command.Program) *cli.Command {
 	}
 }
 
-// newPassword reads a password, and warns if it is short.
-func newPassword(c *command.Call) (string, error) {
-	text, err := readPassword(c)
-	if err == nil && safeguard.IsShortPassword(text) {
-		fmt.Fprintf(c.Stderr, "warning: this password is easy to guess; use at least %d characters\n", password.MinLength)
-	}
-	return text, err
-}
-
 // readPassword reads a password from --password-file, or prompts for it twice.
 func readPassword(c *command.Call) (string, error) {
 	if file := c.CLI.String("password-file"); file != "" {
@@ -115,9 +104,6 @@ func userGroups(c *command.Call) []string {
 
 	groups := []string{} // Unlike nil, this gives a user token no groups.
 	for _, g := range c.CLI.StringSlice("group") {
-		if grant.LooksLikeList(g) {
-			c.Warn("%q is one group, not a list: for several, repeat --group", g)
-		}
 		if g != "" {
 			groups = append(groups, g)
 		}
@@ -142,23 +128,17 @@ func userAdd(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	password, err := newPassword(c)
+	password, err := readPassword(c)
 	if err != nil {
 		return err
 	}
-	u, err := command.Request(c, func(ctx context.Context) (api.User, error) {
-		return c.API.PutUser(ctx, c.Arg(0), api.UserChange{Groups: userGroups(c), Password: password, Role: role}, api.IfAbsent())
+	u, err := command.RequestGuarded(c, func(ctx context.Context, consent api.Option) (api.User, error) {
+		return c.API.PutUser(ctx, c.Arg(0), api.UserChange{Groups: userGroups(c), Password: password, Role: role}, api.IfAbsent(), consent)
 	})
 	if command.IsCode(err, api.CodePrecondition) {
 		return command.Failed("change the password with usher user password "+c.Arg(0), "there is already a user %s", c.Arg(0))
 	} else if err != nil {
 		return err
-	}
-	if safeguard.InheritsRole(u.Rule, role) {
-		c.Warn("%s already has the entry %s; check that this is meant for the new user", grant.SettingRoles, u.Rule)
-	}
-	if len(u.NamedIn) > 0 {
-		c.Warn("the name %s already has access through %s; check that this is meant for the new user", u.Name, strings.Join(u.NamedIn, ", "))
 	}
 	return userPrint(c, u)
 }
@@ -177,7 +157,7 @@ func userSet(c *command.Call) error {
 }
 
 func userPassword(c *command.Call) error {
-	return userChange(c, func(u *api.UserChange) (err error) { u.Password, err = newPassword(c); return err })
+	return userChange(c, func(u *api.UserChange) (err error) { u.Password, err = readPassword(c); return err })
 }
 
 func userDisable(c *command.Call, disabled bool) error {
@@ -193,8 +173,8 @@ func userChange(c *command.Call, change func(*api.UserChange) error) error {
 	if err := change(&to); err != nil {
 		return err
 	}
-	u, err = command.Request(c, func(ctx context.Context) (api.User, error) {
-		return c.API.PutUser(ctx, u.Name, to, api.IfMatch(u.Etag))
+	u, err = command.RequestGuarded(c, func(ctx context.Context, consent api.Option) (api.User, error) {
+		return c.API.PutUser(ctx, u.Name, to, api.IfMatch(u.Etag), consent)
 	})
 	if err != nil {
 		return err
@@ -207,13 +187,9 @@ func localUser(c *command.Call) (api.User, error) {
 }
 
 func userPrint(c *command.Call, u api.User) error {
-	if c.CLI.IsSet("role") && u.Role != "" && u.Role != c.CLI.String("role") {
-		c.Warn("%s has the role %s, because %s also has the entry %s", u.Name, u.Role, grant.SettingRoles, u.Rule)
-	}
 	return c.Print(u, func(o *output.Printer) {
 		o.Facts("user", u.Name, "groups", strings.Join(u.Groups, ", "), "role", u.Role, "state", userState(u),
 			"changed", c.RelativeTime(u.At)+" by "+u.By)
-		printEffects(o, u)
 		o.Warnings(u.Warnings)
 	})
 }
@@ -223,12 +199,6 @@ func userState(u api.User) string {
 		return "disabled"
 	}
 	return "enabled"
-}
-
-func printEffects(o *output.Printer, u api.User) {
-	for _, effect := range u.Effects {
-		o.Line("%s", effect)
-	}
 }
 
 func userList(c *command.Call) error {
@@ -242,44 +212,22 @@ func userRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
+	// The removal itself reports any error.
+	how := api.UserRemoval{KeepAccess: c.CLI.Bool("keep-access"), RevokeTokens: c.CLI.Bool("revoke-tokens")}
+	_ = c.Do(func(ctx context.Context) error { return c.API.RemoveUserWith(ctx, u.Name, how, api.Preview()) })
 	c.AnnounceEnding(api.SessionFilter{User: u.Name}, false)
 	if err := c.Confirm("remove user %s and sign them out (their unsaved work will be lost)", u.Name); err != nil {
 		return err
 	}
 
-	how := api.UserRemoval{KeepAccess: c.CLI.Bool("keep-access"), RevokeTokens: c.CLI.Bool("revoke-tokens")}
-	done, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.User, error) {
-		return c.API.RemoveUserWith(ctx, u.Name, how, api.IfMatch(u.Etag), widen)
+	_, err = command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
+		return struct{}{}, c.API.RemoveUserWith(ctx, u.Name, how, api.IfMatch(u.Etag), widen)
 	})
 	if err != nil {
 		return err
 	}
-
-	u.Effects, u.Warnings = done.Effects, done.Warnings // An agent of 0.10.0 returns no user.
-	warnOfSeats(c, u.Name)
-	return c.Print(u, func(o *output.Printer) {
-		o.Line("user %s is removed", u.Name)
-		printEffects(o, u)
-		o.Warnings(u.Warnings)
-	})
-}
-
-// warnOfTokens lists the tokens that a user who was removed or signed out may still hold.
-func warnOfTokens(c *command.Call, user string) {
-	tokens, err := command.ListAll(c, c.API.Tokens)
-	userTokens, userErr := command.ListAll(c, c.API.UserTokens)
-	if err := cmp.Or(err, userErr); err != nil {
-		c.Warn("cannot tell which tokens %s still holds (%v); check usher token list and usher user-token list", user, err)
-	}
-	own, ofPrograms := grant.TokensOf(user, tokens.Items, userTokens.Items)
-	for _, t := range own {
-		c.Warn("the API token %s (role %s, created by %s) stays valid; if %s holds it, run usher token revoke %s", t.Name, t.Role, t.By,
-			user, t.ID)
-	}
-	for _, t := range ofPrograms {
-		c.Warn("a token for programs of %s (created by %s) stays valid; if %s holds it, run usher user-token revoke %s", t.User, t.By,
-			user, t.ID)
-	}
+	return c.Print(u, func(o *output.Printer) { o.Line("user %s is removed", u.Name) })
 }
 
 func userSignOut(c *command.Call) error {
@@ -300,7 +248,6 @@ func userSignOut(c *command.Call) error {
 		fmt.Fprintf(c.Stderr, "warning: no session has the user name %q; check its spelling and case with usher session list or "+
 			"usher audit access --kind signed-in\n", c.Arg(0))
 	}
-	warnOfTokens(c, c.Arg(0))
 
 	result := struct {
 		Sessions int `json:"sessions"`
@@ -350,7 +297,9 @@ func userTokenCreate(c *command.Call) error {
 	spec := api.UserTokenSpec{
 		User: c.Arg(0), Groups: userGroups(c), Application: c.CLI.String("application"), Note: c.CLI.String("note"), TTL: api.Duration(ttl),
 	}
-	t, err := command.InvokeWith(c, c.API.CreateUserToken, spec)
+	t, err := command.RequestGuarded(c, func(ctx context.Context, consent api.Option) (api.NewUserToken, error) {
+		return c.API.CreateUserToken(ctx, spec, consent)
+	})
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher application list shows the names")
 	}

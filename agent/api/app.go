@@ -201,7 +201,14 @@ func (c *Client) AppLog(ctx context.Context, name string, opts ...Option) (List[
 // DeployApp makes files the whole content of an app's folder, atomically. Their paths are relative to that folder, and their content
 // has been uploaded to AppsLibrary. Published.At is the app's newest deployment, even if nothing has changed. tell may be nil.
 func (c *Client) DeployApp(ctx context.Context, name string, files []FileChange, tell func(FileProgress)) (Published, error) {
-	return c.publish(ctx, appPath(name)+"/deploy", FileChanges{files}, tell)
+	return c.DeployAppWith(ctx, name, files, tell)
+}
+
+// DeployAppWith is DeployApp with options, such as WithQuestions.
+func (c *Client) DeployAppWith(
+	ctx context.Context, name string, files []FileChange, tell func(FileProgress), opts ...Option,
+) (Published, error) {
+	return c.publish(ctx, appPath(name)+"/deploy", FileChanges{files}, tell, opts...)
 }
 
 // RollBackApp undoes an app's newest deployment, which must have the given revision. The result is a new deployment. tell may be nil.

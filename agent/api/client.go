@@ -245,12 +245,17 @@ func (c *Client) decode(resp *http.Response, out Answer) error {
 		m.Age = Duration(time.Duration(headerNumber(resp.Header, HeaderAge)) * time.Second)
 	}
 
+	c.passCautions(m)
+	return nil
+}
+
+// passCautions calls ClientConfig.Warn.
+func (c *Client) passCautions(m *Meta) {
 	if c.warn != nil && m.Cautions != nil {
 		for _, caution := range *m.Cautions {
 			(*c.warn)(caution)
 		}
 	}
-	return nil
 }
 
 // refusal returns the problem document in an error response.

@@ -420,7 +420,7 @@ func (c *Client) ChangeFiles(ctx context.Context, library string, changes []File
 }
 
 // publish posts a request whose response is a stream of PublishLine.
-func (c *Client) publish(ctx context.Context, path string, in any, tell func(FileProgress)) (Published, error) {
+func (c *Client) publish(ctx context.Context, path string, in any, tell func(FileProgress), opts ...Option) (Published, error) {
 	b, err := encodeRequest(in)
 	if err != nil {
 		return Published{}, err
@@ -430,7 +430,7 @@ func (c *Client) publish(ctx context.Context, path string, in any, tell func(Fil
 		route, query, _ := strings.Cut(path, "?")
 		path = route + "?" + strings.TrimPrefix(query+"&"+ParamDiscardOutput, "&")
 	}
-	resp, err := c.stream(ctx, http.MethodPost, path, "application/json", bytes.NewReader(b), int64(len(b)))
+	resp, err := c.stream(ctx, http.MethodPost, path, "application/json", bytes.NewReader(b), int64(len(b)), opts...)
 	if err != nil {
 		return Published{}, err
 	}
@@ -445,6 +445,7 @@ func (c *Client) publish(ctx context.Context, path string, in any, tell func(Fil
 		case line.Problem != nil:
 			return Published{}, line.Problem
 		case line.Published != nil:
+			c.passCautions(&line.Published.Meta)
 			return *line.Published, nil
 		case line.Progress != nil && tell != nil:
 			tell(*line.Progress)
@@ -472,12 +473,15 @@ func setBody(req *http.Request, body io.Reader, size int64) {
 	}
 }
 
-// stream sends a request with a body of any size. Only ctx limits its duration.
-func (c *Client) stream(ctx context.Context, method, path, contentType string, body io.Reader, size int64) (*http.Response, error) {
+// stream sends a request with a body of any size. Only ctx limits its duration. Of the options, only headers apply.
+func (c *Client) stream(
+	ctx context.Context, method, path, contentType string, body io.Reader, size int64, opts ...Option,
+) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.base+path, body)
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
 	}
+	req.Header = newQuery(opts).header
 	if body != nil {
 		setBody(req, body, size)
 	}

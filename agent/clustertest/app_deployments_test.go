@@ -3,6 +3,7 @@ package clustertest
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -175,5 +176,56 @@ func TestOwnHostServesOneAppAtItsRootUnderItsGrants(t *testing.T) {
 		s.engines[1].mu.Lock()
 		defer s.engines[1].mu.Unlock()
 		s.equal("the hosts that the engine knows", s.engines[1].secrets.Hosts, "map[hr:hr.example sales:sales.example]")
+	})
+}
+
+func TestDeploymentThatLooksLikeAnotherProjectNeedsConsent(t *testing.T) {
+	withAuthorCluster(t, func(t *testing.T, s *authorCluster) {
+		const first = "app.py=import\tstreamlit usher-app.yaml=title:\tSales"
+		upload := func(files string) (out []api.FileChange) {
+			for f := range strings.SplitSeq(files, " ") {
+				path, text, _ := strings.Cut(strings.ReplaceAll(f, "\t", " "), "=")
+				up, err := s.admin.Upload(t.Context(), "apps", strings.NewReader(text), int64(len(text)))
+				testkit.OK(t, err)
+				out = append(out, api.FileChange{Path: path, Content: up.Content, Size: up.Size})
+			}
+			return out
+		}
+
+		for i, tt := range []struct{ files, want string }{
+			{first + " more.py=1", ""},
+			{"app.py=import\tstreamlit usher-app.yaml=title:\tSalaries", `its title changes from "Sales" to "Salaries"`},
+			{"app.py=import\tshiny usher-app.yaml=title:\tSales", `its kind changes from "streamlit" to "shiny-python"`},
+			{"pay.py=import\tstreamlit usher-app.yaml={title:\tSales,\tfile:\tpay.py}", `its main file changes from "app.py" to "pay.py"`},
+		} {
+			app := fmt.Sprint("app", i)
+			s.succeeds(s.admin.DeployAppWith(t.Context(), app, upload(first), nil, api.WithQuestions()))
+			before := s.folder(app)
+
+			_, err := s.admin.DeployAppWith(t.Context(), app, upload(tt.files), nil, api.WithQuestions())
+			if tt.want == "" {
+				testkit.OK(t, err)
+				continue
+			}
+			if problemCode(err) != string(api.CodeNeedsConsent) || !strings.Contains(err.Error(), "but "+tt.want+";") || s.folder(app) != before {
+				t.Errorf("deploying %s: %v, want no change, and the question %s", tt.files, err, tt.want)
+			}
+
+			done, err := s.admin.DeployApp(t.Context(), app, upload(tt.files), nil)
+			if err != nil || done.Cautions == nil || s.folder(app) == before {
+				t.Errorf("deploying %s without questions: %+v, %v; want success with a caution", tt.files, done, err)
+			}
+		}
+
+		s.deploy(s.sales, "sales", "main=one")
+		_, err := s.sales.DeployAppWith(t.Context(), "sales", s.upload(s.sales, "main=two"), nil, api.WithQuestions())
+		testkit.OK(t, err)
+		s.Settle()
+		_, err = s.admin.DeployAppWith(t.Context(), "sales", upload("main=three usher-app.yaml=data:\ttrue"), nil, api.WithQuestions())
+		if problemCode(err) != string(api.CodeNeedsConsent) || !strings.Contains(err.Error(), "last deployed by ci") {
+			t.Errorf("deploying another author's app: %v, want a question that names the author", err)
+		}
+		_, err = s.admin.Library(t.Context(), api.AppDataLibrary)
+		s.equal("the library for the data of the refused deployment", problemCode(err), api.CodeNotFound)
 	})
 }

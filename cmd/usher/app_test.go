@@ -167,6 +167,10 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 	run("app show sales", "GET /v1/apps/sales", twoVersions)
 	run("app list", "GET /v1/apps", api.Apps{Items: []api.App{twoVersions}})
 
+	// A script is warned of the API's question, and goes on.
+	question := &api.Problem{Status: 409, Code: api.CodeNeedsConsent, Cautions: &[]api.Caution{{Text: "this replaces app sales", Ask: api.AskPerson}}}
+	run(deploy, "POST /v1/apps/sales/deploy", answer{status: 409, body: question}, api.PublishLine{Published: &api.Published{Files: 1, At: 812}})
+
 	// An engine that disappears during its trial is no success.
 	f.Now = func() time.Time { clock = clock.Add(time.Minute); return clock }
 	run("app rollback sales", trial, trials(ready, api.Trial{State: api.TrialStarting}), trials(ready))

@@ -110,7 +110,12 @@ func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
 			"nothing was deployed, because the new version lacks data: true, so app "+f.name+" would no longer see what it has saved",
 			"add that line to "+appSettings+", or the line data: false if that is intended")
 	}
-	return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, want, report) }, err
+	if err != nil {
+		return nil, err
+	}
+
+	c.Caution(h.replacementCautions(c, f, want)...)
+	return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, want, report) }, c.AskFirst()
 }
 
 // replaceCode makes want the only files of an app. With always, that is a deployment even if the app has these files already.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -230,16 +229,14 @@ func (h *handlers) pauseHere(in pauseRequest) (out pauseState) {
 
 // declaredData is apps.DeclaredData for an app with the given files.
 func (h *handlers) declaredData(c *rest.Call, app string, files []fsm.FileChange) (keeps, says bool) {
-	i := slices.IndexFunc(files, func(f fsm.FileChange) bool { return f.Path == app+"/"+appSettings })
-	if i < 0 || apps.CheckName(app) != nil {
+	isSettings := func(f fsm.FileChange) bool { return f.Path == app+"/"+appSettings }
+	if !slices.ContainsFunc(files, isSettings) || apps.CheckName(app) != nil {
 		return false, false
 	}
-	file, err := h.Files.Open(c.Ctx, c.Backend().View().Library(api.AppsLibrary).ID(), files[i].Content, files[i].Size)
+	text, err := h.readAppFile(c, app+"/"+appSettings, files)
 	if err != nil {
 		return false, true // The publication reports missing content, and the engine a missing folder.
 	}
-	defer file.Close()
-	text, _ := io.ReadAll(io.LimitReader(file, 4<<20))
 	return apps.DeclaredData(text)
 }
 

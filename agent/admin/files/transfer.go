@@ -293,6 +293,7 @@ func streamPublication(c *rest.Call, publish func(progressFunc) (api.Published, 
 		lines.write(api.PublishLine{Problem: p})
 		return
 	}
+	out.Cautions = c.Cautions()
 	lines.write(api.PublishLine{Published: &out})
 }
 

@@ -29,6 +29,17 @@ func (c *Call) isPreview() bool { return c.Request.URL.Query().Has("preview") }
 // caller with api.HeaderAsk is asked in time.
 func (c *Call) Caution(all ...api.Caution) { c.cautions = append(c.cautions, all...) }
 
+// Cautions returns the value of api.Meta.Cautions for the response.
+func (c *Call) Cautions() *[]api.Caution {
+	if len(c.cautions) == 0 {
+		return nil
+	}
+	return &c.cautions
+}
+
+// AskFirst returns the problem that asks the caller's questions, if there are any. It is for handlers that act before they propose.
+func (c *Call) AskFirst() error { return c.announce() }
+
 // Asks reports whether the caller has opted in to questions.
 func (c *Call) Asks() bool { return c.Request.Header.Get(api.HeaderAsk) != "" }
 

@@ -114,9 +114,7 @@ func (c *Call) Respond(out api.Answer, err error) {
 	}
 
 	m := out.Metadata()
-	if len(c.cautions) > 0 {
-		m.Cautions = &c.cautions
-	}
+	m.Cautions = c.Cautions()
 	m.Stale, m.Age = c.Stale, api.Duration(c.Age.Round(time.Second))
 	if row, ok := out.(interface{ RowEtag() string }); ok && row.RowEtag() != "" {
 		etag := `"` + row.RowEtag() + `"`

@@ -3,6 +3,13 @@ package locale
 // germanConsoleApp returns the translations for the console's page of an app.
 func germanConsoleApp() map[string]string {
 	return map[string]string{
+		"someone else":                              "jemand anderem",
+		"it was last deployed by %s at %s":          "sie wurde zuletzt von %s am %s bereitgestellt",
+		"its title changes from %.80q to %.80q":     "ihr Titel ändert sich von %.80q zu %.80q",
+		"its kind changes from %.80q to %.80q":      "ihre Art ändert sich von %.80q zu %.80q",
+		"its main file changes from %.80q to %.80q": "ihre Hauptdatei ändert sich von %.80q zu %.80q",
+		"this replaces app %s and keeps its users and data, but %s; give a different project another name": "dies ersetzt die App %s und behält ihre Benutzer und Daten, aber %s; geben Sie einem anderen Projekt einen anderen Namen",
+
 		"Apps":                       "Apps",
 		"App":                        "App",
 		"Number":                     "Nummer",

@@ -253,15 +253,15 @@ func (c *Config) inspect(dir string) (s settings, err error) {
 		s.output = readOrigin(folder)
 	}
 	files, _ := fs.Glob(folder, "*") // the pattern is valid
-	r := readRecord(folder)
+	r := readRecord(readerOf(folder))
 	s.directories = r.Directories
 	if s.Refresh != nil {
 		s.directories = append(s.directories, emptyOutputDirs(folder)...)
 	}
-	found, err := c.identify(folder, files, s)
+	found, err := c.identify(readerOf(folder), files, s)
 	if _, known := c.Kinds[r.Kind]; errors.Is(err, errUnidentified) && known && r.matches(s) {
 		s.Kind, s.File = r.Kind, r.File
-		found, err = c.identify(folder, files, s)
+		found, err = c.identify(readerOf(folder), files, s)
 	}
 	if errors.Is(err, errUnidentified) {
 		if r, err = detect(folder, files, s); err == nil {
@@ -274,12 +274,12 @@ func (c *Config) inspect(dir string) (s settings, err error) {
 var errUnidentified = errors.New("no app found")
 
 // identify completes s with the kind and main file that the names of a folder's top-level files and the node's kinds give it.
-func (c *Config) identify(folder fs.FS, files []string, s settings) (settings, error) {
+func (c *Config) identify(read fileReader, files []string, s settings) (settings, error) {
 	if s.Refresh != nil && s.Kind == "static" && len(c.Kinds[s.Kind].Command) == 0 {
 		return s.asReport(), nil
 	}
 	script := cmp.Or(s.File, "app.py")
-	source, err := readIn(folder, filepath.ToSlash(filepath.Clean(script)))
+	source, err := read(filepath.ToSlash(filepath.Clean(script)))
 	if errors.Is(err, fs.ErrNotExist) {
 		if script = ""; s.File != "" {
 			return s, fmt.Errorf("%s: the folder has no file %.64q", settingsFile, s.File)

@@ -28,9 +28,33 @@ type Record struct {
 	Unconfirmed bool `json:"-"` // the kind static is only a guess, and would make all files public
 }
 
+// fileReader returns the content of one of an app's files, or fs.ErrNotExist.
+type fileReader = func(name string) ([]byte, error)
+
+func readerOf(folder fs.FS) fileReader {
+	return func(name string) ([]byte, error) { return readIn(folder, name) }
+}
+
+// Identity is what rarely changes between the deployments of one project. A field is empty if it is unknown.
+type Identity struct{ Title, Kind, File string }
+
+// IdentityOf returns the Identity of an app with the given files, as an engine with the standard kinds would find it.
+func IdentityOf(files []string, read fileReader) Identity {
+	text, _ := read(settingsFile) // Missing or invalid settings name nothing.
+	s, _ := parseForAnyNode(text)
+
+	top := slices.DeleteFunc(slices.Clone(files), func(f string) bool { return strings.Contains(f, "/") })
+	found, err := (&Config{Kinds: standardKinds()}).identify(read, top, s)
+	if err != nil {
+		r := readRecord(read)
+		return Identity{s.Title, cmp.Or(s.Kind, r.Kind), cmp.Or(s.File, r.File)}
+	}
+	return Identity{s.Title, found.Kind, found.File}
+}
+
 // readRecord returns an app's record. It ignores a damaged one.
-func readRecord(folder fs.FS) (r Record) {
-	text, _ := readIn(folder, RecordFile)
+func readRecord(read fileReader) (r Record) {
+	text, _ := read(RecordFile)
 	if json.Unmarshal(text, &r) != nil || r.File != "" && !isMainFile(r.File) {
 		return Record{}
 	}

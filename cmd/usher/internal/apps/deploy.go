@@ -55,9 +55,6 @@ func deploy(c *command.Call) error {
 		certificate, err = prepareOwnHost(c, l, name)
 	}
 	if err == nil {
-		err = confirmReplacement(c, l.Items, name)
-	}
-	if err == nil {
 		err = confirmNewData(c, l.Items, dir, name)
 	}
 	if err != nil {

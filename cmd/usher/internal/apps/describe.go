@@ -1,7 +1,6 @@
 package apps
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -42,27 +41,6 @@ func describe(c *command.Call, dir string, files, dirs []string, engines []api.A
 		warn(c, text)
 	}
 	return r, nil
-}
-
-// confirmReplacement asks at a terminal, and otherwise warns, before a deployment replaces an app that someone else has deployed last.
-// Two authors may simply have chosen the same name.
-func confirmReplacement(c *command.Call, all []api.App, name string) error {
-	i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name })
-	if i < 0 {
-		return nil
-	}
-	me, err := command.Invoke(c, c.API.Whoami)
-	last := all[i].Deployments[0]
-	if err != nil || last.By == me.Kind+":"+me.ID {
-		return err
-	}
-	by := cmp.Or(output.Printable(author(last)), "someone else")
-	text := fmt.Sprintf("%s was last deployed by %s, at %s", name, by, output.Time(last.At))
-	if c.Terminal.In && !c.CLI.Bool("yes") {
-		return c.Confirm("%s; --name chooses another name. Replace it", text)
-	}
-	warn(c, text+", and is being replaced")
-	return nil
 }
 
 // confirmNewData asks before a deployment adds data: true to an app that has saved files, because its data folder will not have them.

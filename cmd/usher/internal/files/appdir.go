@@ -51,10 +51,13 @@ func DeployDir(c *command.Call, dir, app string, describe func(files, dirs []str
 	if c.API.SettleDeployment(c.Ctx, app) {
 		fmt.Fprintln(c.Stderr, "undid the failed deployment first, so that a rollback skips it")
 	}
-	done, err := ConfirmDiscard(c, func(ctx context.Context) (api.Published, error) {
-		m := newMeter(c.Program, "copying to other nodes:", len(content), 0)
-		defer m.done()
-		return c.API.DeployApp(ctx, app, content, m.set)
+	// ConfirmDiscard supplies a context without --timeout, because copying to other nodes may take longer.
+	done, err := command.RequestGuarded(c, func(_ context.Context, consent api.Option) (api.Published, error) {
+		return ConfirmDiscard(c, func(ctx context.Context) (api.Published, error) {
+			m := newMeter(c.Program, "copying to other nodes:", len(content), 0)
+			defer m.done()
+			return c.API.DeployAppWith(ctx, app, content, m.set, consent)
+		})
 	})
 	return done, command.ExplainInterrupt(err, "either all files were deployed, or none", "usher app list shows the last deployment")
 }

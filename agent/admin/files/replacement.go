@@ -1,0 +1,49 @@
+package files
+
+import (
+	"io"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/apps"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// replacementCautions returns the cautions about replacing an app with the files in want.
+func (h *handlers) replacementCautions(c *rest.Call, f appFolder, want []fsm.FileChange) []api.Caution {
+	earlier := Deployments(f.view, f.name, 1)
+	if len(earlier) == 0 {
+		return nil
+	}
+
+	old := h.identityOf(c, f.name, f.view.FilesAt(f.library, f.name, f.view.Revision()))
+	return safeguard.ReplacedApp(c.Locale(), f.name, earlier[0], c.Caller.Actor(c.Self()).String(), old, h.identityOf(c, f.name, want))
+}
+
+// identityOf is apps.IdentityOf for an app with the given files.
+func (h *handlers) identityOf(c *rest.Call, app string, files []fsm.FileChange) apps.Identity {
+	var names []string
+	for _, file := range files {
+		names = append(names, strings.TrimPrefix(file.Path, app+"/"))
+	}
+	return apps.IdentityOf(names, func(name string) ([]byte, error) { return h.readAppFile(c, app+"/"+name, files) })
+}
+
+// readAppFile returns the beginning of the file at path, or fs.ErrNotExist if files lacks it.
+func (h *handlers) readAppFile(c *rest.Call, path string, files []fsm.FileChange) ([]byte, error) {
+	i := slices.IndexFunc(files, func(f fsm.FileChange) bool { return f.Path == path })
+	if i < 0 {
+		return nil, fs.ErrNotExist
+	}
+
+	file, err := h.Files.Open(c.Ctx, c.Backend().View().Library(api.AppsLibrary).ID(), files[i].Content, files[i].Size)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(io.LimitReader(file, 4<<20))
+}

@@ -1,0 +1,36 @@
+package safeguard
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/engine/apps"
+)
+
+// ReplacedApp returns a question if a deployment by the actor looks like another project than the app's last one. Two projects may simply
+// have the same name, and the second would get the users and the data of the first.
+func ReplacedApp(l locale.Locale, app string, last api.Deployment, actor string, old, next apps.Identity) []api.Caution {
+	var signs []string
+	if last.By != actor {
+		by := cmp.Or(last.ByName, last.By, l.T("someone else"))
+		signs = append(signs, l.T("it was last deployed by %s at %s", by, last.At.UTC().Format(time.DateTime+"Z")))
+	}
+	if old.Title != next.Title {
+		signs = append(signs, l.T("its title changes from %.80q to %.80q", old.Title, next.Title))
+	}
+	if old.Kind != next.Kind {
+		signs = append(signs, l.T("its kind changes from %.80q to %.80q", old.Kind, next.Kind))
+	}
+	if old.File != next.File {
+		signs = append(signs, l.T("its main file changes from %.80q to %.80q", old.File, next.File))
+	}
+	if len(signs) == 0 {
+		return nil
+	}
+
+	return question(l.T("this replaces app %s and keeps its users and data, but %s; give a different project another name",
+		app, strings.Join(signs, ", ")))
+}

@@ -160,6 +160,9 @@ func TestEmptiedGrantKeepsItsPathClosedAlsoAfterAnExport(t *testing.T) {
 		c.succeeds(c.admin.ApplyCluster(ctx, api.ClusterApply{File: []byte(file.YAML)}))
 		expectClosed("after applying an export")
 
+		c.grantWiki("all", api.GrantSpec{Document: "*", To: []string{}})
+		c.Node(1).expectWarning("if all grants name nobody", api.WarnNobodyGranted+"/wiki", api.SeverityCritical)
+
 		g, err := c.admin.Grant(ctx, "pay")
 		testkit.OK(t, err)
 		c.succeeds(c.admin.PutGrant(ctx, "pay", g.GrantSpec))

@@ -2,7 +2,6 @@ package safeguard
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -33,7 +32,7 @@ func (t Trial) FirstGrant(name string, documents func() []string) []api.Caution 
 
 // firstGrantEffect says whom an application's first grant locks out, and names the documents that become inaccessible.
 func (t Trial) firstGrantEffect(g *fsm.Grant, documents func() []string) string {
-	denies := t.T("so it denies access to everyone except %s", strings.Join(g.To, ", "))
+	denies := t.T("so it denies access to everyone except %s", grant.Who(g.To))
 	isPublic := slices.Contains(g.To, fsm.ToAnyone)
 	opensOnlyPath := g.Path != "" && g.Reach == fsm.ReachPath
 	source := fsm.UserSource.In(t.After.For(t.After.Application(g.Application)))

@@ -42,6 +42,8 @@ func NobodyGranted(v fsm.View, a *fsm.Application) string {
 	switch p := policyOf(v, a); {
 	case len(p.grants) == 0:
 		return fmt.Sprintf("no user can access application %s: its %s is %s, but it has no grant", p.name, settingAccess, fsm.AccessGranted)
+	case !slices.ContainsFunc(p.grants, func(g *fsm.Grant) bool { return len(g.To) > 0 }):
+		return fmt.Sprintf("no user can access application %s: its grants name nobody", p.name)
 	case fsm.UserSource.In(p.View) == fsm.SourceNone &&
 		!slices.ContainsFunc(p.grants, func(g *fsm.Grant) bool { return slices.Contains(g.To, fsm.ToAnyone) }):
 		return fmt.Sprintf("no user can access application %s: its grants name users, but its %s is none", p.name, settingSource)

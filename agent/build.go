@@ -114,6 +114,7 @@ func (a *Agent) openGossip(r *running) (err error) {
 		Self: n.Self, Boot: a.guard.Boot.Number, Name: n.Name(), Version: a.opts.Version, Class: a.own.Identity.Class,
 		Advertise: a.advertise, Packets: a.port.Listen(transport.ProtoGossip), Streams: a.port.Listen(transport.ProtoGossipStream),
 		Dial: a.nodes.DialGossip, Contacts: a.nodes.Contacts, PeerOf: remoteID, Delayed: r.store.Delayed, Now: n.Now,
+		API:       a.Addrs().API,
 		Delivers:  transport.Delivers,
 		Leads:     func(id peer.ID) bool { return id == r.store.Leader() },
 		Votes:     func() bool { return r.store.VotesWith(n.Self) },
@@ -215,11 +216,13 @@ func (a *Agent) buildBackend(r *running) {
 	r.central = &autopilot.Central{Node: n, Store: r.store, Nodes: a.nodes, Ask: a.calls.MoveCentral}
 	newcomers := newcomers{Node: n, door: r.door, certs: a.listeners.doorCerts, ports: r.ports}
 	a.registry.MustRegister(newcomers.gauge())
+	r.links = &member.Links{Nodes: nodes, Voters: func() []peer.ID { return r.store.Status().Voters }}
 	r.load = &loadReporter{
 		door: r.door, engines: a.engines.All, gossip: r.gossip, machine: a.opts.Machine, refused: newcomers.refused,
 		isSpare: a.isSpareRoute,
 		view:    n.View, now: n.Now, certs: a.listeners.doorCerts, changed: make(chan struct{}, 1),
 		unreachable: func() []peer.ID { return r.store.Unreachable(nodes.GossipFailures) },
+		brokenLinks: r.links.Broken,
 		diskHangs:   func() bool { return r.store.DiskHangs() },
 	}
 	a.registry.MustRegister(r.load)

@@ -41,6 +41,7 @@ type loadReporter struct {
 	gauges  map[string]*placement.Gauge // by engine name
 
 	unreachable func() []peer.ID // see consensus.Store.Unreachable
+	brokenLinks func() []peer.ID
 	diskHangs   func() bool
 	certs       *certs.Store // the door's certificate files; nil if there are none
 
@@ -91,7 +92,7 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 	l.Minute = r.minute.Minute(r.now(), r.door.Answered, r.door.Users)
 	l.Engines = r.door.Loads()
 	l.Unreachable, l.CertificateEnds = r.unreachable(), r.certs.EndsSoon()
-	l.DiskHangs = r.diskHangs()
+	l.DiskHangs, l.BrokenLinks = r.diskHangs(), r.brokenLinks()
 	v := r.view()
 	l.Edges, l.DoorDown = connectedEdges(v, r.door.Edges()), r.door.Down()
 	names, applications := document.NamesIn(v), v.Applications()

@@ -282,7 +282,7 @@ func New(cfg Config) *Server {
 	server := rest.New(rest.Config{
 		Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics,
 		Console: cfg.Console, Endings: sessionDeps.Endings, Removal: removals.Check, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
-		Opened: cfg.Opened, TLSPort: cfg.TLSPort,
+		Opened: cfg.Opened, TLSPort: cfg.TLSPort, StatusDigest: summary.StatusDigest,
 	}, routes)
 	courier := sessions.Courier{
 		Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Notices: cfg.Notices, Now: cfg.Now, Log: cfg.Log,

@@ -555,11 +555,12 @@ func accessTable() map[string]accessRule {
 		"GET /v1/debug/heap":       {role: admins, local: true},
 		"GET /v1/debug/cpu":        {role: admins, local: true},
 
-		"GET /v1/health":       {open: true},
-		"GET /v1/snapshot":     {role: admins},
-		"GET /v1/events":       {role: anyone},
-		"GET /v1/openapi.json": {role: anyone},
-		"GET /metrics":         {role: anyone},
+		"GET /v1/health":             {open: true},
+		"GET /v1/snapshot":           {role: admins},
+		"GET /v1/events":             {role: anyone},
+		"GET /v1/openapi.json":       {role: anyone},
+		"GET /metrics":               {role: anyone},
+		"GET /v1/prometheus/targets": {role: anyone},
 
 		"POST /v1/internal/apply":                       {peers: "server edge"},
 		"POST /v1/internal/move":                        {peers: "server"},

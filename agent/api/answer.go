@@ -41,6 +41,9 @@ type List[T any] struct {
 	Totals *Totals `json:"totals,omitempty"`
 }
 
+// Omitted returns l.Missing, for code that does not know the type of the items.
+func (l List[T]) Omitted() []Ref { return l.Missing }
+
 // Row holds the version information of a stored object.
 type Row struct {
 	Etag     string `json:"etag,omitempty"`     // for If-Match; "" if the object is not stored

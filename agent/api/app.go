@@ -111,6 +111,9 @@ type Apps struct {
 	Missing []Ref        `json:"missing,omitempty"` // nodes that did not respond
 }
 
+// Omitted is like List.Omitted.
+func (a Apps) Omitted() []Ref { return a.Missing }
+
 // The states of a Trial.
 const (
 	TrialWaiting  = "waiting"  // it has not begun, and begins only if it is requested again

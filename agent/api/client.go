@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/ipc"
@@ -69,6 +70,8 @@ type Client struct {
 	// These are pointers, so that clients stay comparable.
 	announce *func(string)
 	warn     *func(Caution)
+
+	fallback *atomic.Pointer[Problem] // see WithFallback; nil without one
 }
 
 // NewClient validates the address and returns a client. It does not connect until the first call.
@@ -157,6 +160,9 @@ func (c *Client) call(ctx context.Context, method, path string, in any, out Answ
 		ctx, cancel = context.WithTimeout(ctx, CallTimeout+q.wait)
 		defer cancel()
 	}
+	if c.fallback != nil && method == http.MethodGet {
+		return c.readOrFallBack(ctx, path, out, q)
+	}
 	if c.announce != nil && method != http.MethodGet {
 		q.header.Set(HeaderAnnounce, "true")
 		err := c.callOnce(ctx, method, path, in, out, q)
@@ -168,6 +174,28 @@ func (c *Client) call(ctx context.Context, method, path string, in any, out Answ
 		q = newQuery(opts)
 	}
 	return c.callOnce(ctx, method, path, in, out, q)
+}
+
+// WithFallback returns a client that repeats a read with Stale if it fails for want of a quorum. From then on, it sends all reads that way,
+// and cause returns that first failure. Changes never fall back.
+func (c *Client) WithFallback() (_ *Client, cause func() *Problem) {
+	own := *c
+	own.fallback = new(atomic.Pointer[Problem])
+	return &own, own.fallback.Load
+}
+
+func (c *Client) readOrFallBack(ctx context.Context, path string, out Answer, q query) error {
+	if c.fallback.Load() == nil {
+		err := c.callOnce(ctx, http.MethodGet, path, nil, out, q)
+		p, refused := errors.AsType[*Problem](err)
+		if !refused || p.Code != CodeNoQuorum {
+			return err
+		}
+		c.fallback.Store(p)
+	}
+
+	Stale()(&q)
+	return c.callOnce(ctx, http.MethodGet, path, nil, out, q)
 }
 
 func (c *Client) callOnce(ctx context.Context, method, path string, in any, out Answer, q query) error {

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"strconv"
 	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Status returns the status of the cluster. Without a quorum, the response is marked as stale.
@@ -169,6 +171,10 @@ type ClusterRef struct {
 type Servers struct {
 	Voters    int `json:"voters"`
 	Reachable int `json:"reachable"`
+	// BrokenLinks is the number of pairs of reachable voters in which at least one cannot reach the other.
+	BrokenLinks int `json:"broken_links"`
+	// Survives is how many more voters may fail, whichever they are, and still leave a majority whose members all reach each other.
+	Survives int `json:"survives"`
 }
 
 // Counts are totals over the cluster as gossip reports them.
@@ -224,6 +230,20 @@ type Central struct {
 	Node   *Ref   `json:"node"` // null if no central node is known
 	Term   uint64 `json:"term"`
 	Quorum bool   `json:"quorum"`
+	// Voters is set only by GET. It is a pointer so that responses can be compared with ==.
+	Voters *[]Voter `json:"voters,omitempty"`
+}
+
+// Voter describes one voter's part in the quorum.
+type Voter struct {
+	Ref
+	Status peer.Status `json:"status"`
+	// LastContact is the time since the voter last heard from the central node, which in turn counts from its last contact with a majority.
+	// For a voter that does not respond, it is the age of its last report. It is absent if that is unknown.
+	LastContact *Duration `json:"last_contact,omitempty"`
+	// Lag is the number of committed entries that the voter has not applied. It is absent if the voter does not say.
+	Lag         *uint64 `json:"lag,omitempty"`
+	CannotReach []Ref   `json:"cannot_reach"` // running voters to which it cannot connect
 }
 
 // CentralMove is the body of POST /v1/central/move. To is a node's name or ID; ""

@@ -20,7 +20,7 @@ func Search(text string) Option { return param("search", text) }
 
 // Sort sorts a list by a column. A leading - gives descending order. The columns are:
 //
-//	nodes      name, state, sessions, cpu, memory
+//	nodes      name, status, state, role, sessions, cpu, memory
 //	engines    name, node, health, sessions
 //	sessions   user, document, node, created, seen, requests
 //	documents  key, engines

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -38,6 +39,9 @@ type Node struct {
 	Central bool        `json:"central"`
 	Voter   bool        `json:"voter"`
 	Self    bool        `json:"self"` // this is the responding node
+	Role    string      `json:"role"` // see RoleOf
+	// CannotReach lists the running voters to which this voter cannot connect.
+	CannotReach []Ref `json:"cannot_reach,omitempty"`
 
 	Load    NodeLoad `json:"load"`
 	Engines []Engine `json:"engines"`
@@ -53,6 +57,27 @@ type Node struct {
 	Runs []string `json:"runs,omitempty"`
 	// Homes is the number of documents whose files only this node may write. A drain waits for them. Lists of nodes omit it.
 	Homes int `json:"homes,omitempty"`
+}
+
+// StatusStopped is what commands and filters call peer.StatusLeft.
+const StatusStopped = "stopped"
+
+// RoleOf returns a node's role: central, voter, non-voter or edge.
+func RoleOf(n Node) string {
+	switch {
+	case n.Central:
+		return "central"
+	case n.Voter:
+		return "voter"
+	case n.Class == peer.ClassServer:
+		return "non-voter"
+	}
+	return string(n.Class)
+}
+
+// NodesWith selects the nodes that have a status, a role and all of some tags. Empty values select any. The central node is a voter too.
+func NodesWith(status peer.Status, role string, tags ...string) Option {
+	return Options(param("status", string(status)), param("role", role), param("tag", strings.Join(tags, ",")))
 }
 
 // HiddenRun replaces the ID of a run that is outside the caller's scope.

@@ -168,6 +168,7 @@ const (
 	WarnNoEngine       = "no_engine"        // the patterns of an application match no engine
 	WarnEnginesClosed  = "engines_closed"   // the setting engine.closed keeps all users from some engines
 	WarnGrantsNoEffect = "grants_no_effect" // the grants of an application are ignored, or one can never match
+	WarnLinkBroken     = "link_broken"      // two running voters cannot reach each other
 	WarnGrantsBypassed = "grants_bypassed"  // an application opens a server to users whom another application refuses there
 	WarnGrantReach     = "grant_reach"      // a grant for paths also opens other addresses, and no operator has confirmed that
 	WarnSingleRoute    = "single_route"     // only one node forwards to a server without an agent
@@ -191,7 +192,8 @@ func WarningCodes() []string {
 		WarnSchedulePaused, WarnTasksHeld, WarnVersionsDiffer, WarnLibraryQuota, WarnLibraryMissing, WarnLicense,
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,
 		WarnCertificateFailed, WarnEdgeUnreachable, WarnClusterHeld, WarnEngineFailing,
-		WarnEnginesClosed, WarnGrantsNoEffect, WarnGrantsBypassed, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
+		WarnEnginesClosed, WarnGrantsNoEffect, WarnGrantsBypassed, WarnLinkBroken,
+		WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 		WarnLibraryEmptied, WarnLibraryOldInput, WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites, WarnTaskSkipped,
 		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed, WarnGrantReach, WarnPublicOnly, WarnSingleRoute,
 		WarnAppStale, WarnApplicationUnavailable,

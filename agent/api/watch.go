@@ -25,8 +25,11 @@ func Watch[T interface{ AtRevision() uint64 }](
 		if err := each(v); err != nil {
 			return err
 		}
-		last := v.AtRevision()
-		for ok := true; ok; ok = err == nil && v.AtRevision() <= last {
+
+		// A read that returns early with the same revision has news from gossip.
+		last, began := v.AtRevision(), time.Time{}
+		for ok := true; ok; ok = err == nil && v.AtRevision() <= last && time.Since(began) >= watchWait {
+			began = time.Now()
 			v, err = list(ctx, append(opts[:len(opts):len(opts)], WaitIndex(last, watchWait))...)
 		}
 	}

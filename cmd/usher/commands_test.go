@@ -215,6 +215,8 @@ func commandLines(imports string) []commandLine {
 		{"user-set-role", []string{"user", "set", "night", "--role", "author"}},
 		{"user-password", []string{"user", "password", "night", "--password-file", "testdata/password.txt"}},
 		{"user-list", []string{"user", "list"}},
+		{"user-disable", []string{"user", "disable", "night", "--yes"}},
+		{"user-enable", []string{"user", "enable", "night"}},
 		{"user-remove", []string{"user", "remove", "night", "--yes"}},
 		{"user-sign-out", []string{"user", "sign-out", "ada@corp.example", "--yes"}},
 		{"user-token-create", []string{"user-token", "create", "ada@corp.example", "--group", "finance", "--note", "nightly export", "--ttl", "30d"}},

@@ -29,7 +29,7 @@ func TestConsoleAnswersWhatANewcomerAsks(t *testing.T) {
 		"a token has its creator":          {withLeaver, shows(creator, `data-l="Created by"`)},
 		"a sign-out that ends a session names the tokens": {
 			[]siteAction{mustRun("token create ada --role admin"), mustRun("setting set user.source header"), visitAsAda},
-			shows(submitted("sign-user-out", "user=ada"), "The user ada is signed out", "may hold these tokens"),
+			shows(submitted("sign-user-out", "user=ada"), "with warnings", "usher token revoke"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

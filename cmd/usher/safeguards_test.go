@@ -302,7 +302,7 @@ const passOn = "command.RequestGuarded command.caution command.ConfirmOlderAgent
 // notSafeguards lists the functions that print or refuse something without guarding a change.
 const notSafeguards = passOn + "sessions.WarnOfDefault access.grantAdd access.addLocalProvider console.putGrant " +
 	"console.newUserToken console.removeDetailsDialog " +
-	"command.Confirm command.Warn command.Run output.Warnings apps.follow cluster.printWarnings cluster.warningTest " +
+	"command.Confirm command.Warn command.Run output.Warnings apps.follow cluster.printWarnings cluster.warningTest cluster.watchMembers " +
 	"licenses.printNotes licenses.printUnknown licenses.licenseSign " +
 	// These only check the syntax of a field.
 	"console.silence console.putApplicationSettings console.applicationSpec console.headers console.parseLifetime console.rotate " +

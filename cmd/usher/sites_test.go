@@ -85,7 +85,7 @@ func TestStatusAndRouteExplainShowEachNodesSite(t *testing.T) {
 	f := newFixture(t)
 	f.Vars["USHER_ADDRESS"] = server.URL
 	for line, wants := range map[string][]string{
-		"status":        {"SITE NODES ALIVE VOTERS SESSIONS (untagged) 0/1 0 0 berlin 2/3 1 40", "NAME ID SITE", "n1 - berlin"},
+		"status":        {"SITE NODES ALIVE VOTERS SESSIONS (untagged) 0/1 0 0 berlin 2/3 1 40", "NAME SITE STATUS", "n1 berlin"},
 		"route explain": {"site berlin", "NODE ENGINE SITE", "n3 - paris"},
 	} {
 		_, out, err := f.Do(strings.Fields(line)...)

@@ -10,9 +10,12 @@ scrape_configs:
   # Use one job per cluster. The rules and the dashboard expect its name to start with usher.
   - job_name: usher
     scheme: https
-    authorization:
+    authorization: &token
       credentials_file: usher.token
-    tls_config:
+    tls_config: &ca
       ca_file: usher-ca.pem
-    static_configs:
-      - targets: ["10.0.0.1:14748", "10.0.0.2:14748", "10.0.0.3:14748"]
+    # Each node lists all of them. Name three, so that the list is still updated while some are down.
+    http_sd_configs:
+      - {url: "https://10.0.0.1:14748/v1/prometheus/targets", authorization: *token, tls_config: *ca}
+      - {url: "https://10.0.0.2:14748/v1/prometheus/targets", authorization: *token, tls_config: *ca}
+      - {url: "https://10.0.0.3:14748/v1/prometheus/targets", authorization: *token, tls_config: *ca}

@@ -8,11 +8,11 @@ groups:
         annotations:
           summary: "usher warns of {{ $labels.code }} {{ $labels.object }}; see usher warning list"
       - alert: UsherNoCentralNode
-        expr: count by (job) (up{job=~"usher.*"}) unless sum by (job) (usher_raft_leader) > 0
+        expr: count by (job) (up{job=~"usher.*"}) unless sum by (job) (usher_raft_quorum) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No reachable node is the central node"
+          summary: "No reachable node is in contact with a central node"
           runbook: docs/operate/runbook.md#there-is-no-central-node
       - alert: UsherScrapeFails
         expr: up{job=~"usher.*"} == 0

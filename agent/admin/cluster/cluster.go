@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
@@ -49,16 +50,16 @@ type handlers struct {
 // Routes returns the routes of this package.
 func Routes(d Deps) []rest.Route {
 	h := &handlers{Deps: d}
-	return slices.Concat(clusterRoutes(), h.statisticsRoutes(), h.authorityRoutes(), h.auditRoutes(), h.nodeRoutes(), h.settingRoutes(),
+	return slices.Concat(h.clusterRoutes(), h.statisticsRoutes(), h.authorityRoutes(), h.auditRoutes(), h.nodeRoutes(), h.settingRoutes(),
 		h.snapshotRoutes(), h.doctorRoutes(), h.debugRoutes(), h.peerRoutes(), h.certificateRoutes(), h.restartRoutes())
 }
 
-func clusterRoutes() []rest.Route {
+func (h *handlers) clusterRoutes() []rest.Route {
 	return []rest.Route{
 		rest.ShowRoute("/v1/cluster", fsm.RoleViewer, "Show the cluster's ID, name and CA certificates",
 			showCluster, rest.WithTables(fsm.InCluster)),
 		rest.WriteRoute(http.MethodPost, "/v1/cluster/rename", fsm.KindRenameCluster, "Rename the cluster", renameCluster),
-		rest.ShowRoute("/v1/central", fsm.RoleViewer, "Show the central node", showCentral, rest.WithFallback),
+		rest.ShowRoute("/v1/central", fsm.RoleViewer, "Show the central node and the voters", h.showCentral, rest.WithFallback, rest.WithStatus),
 		rest.ActionRoute(http.MethodPost, "/v1/central/move", fsm.RoleOperator, "Make another voter the central node",
 			moveCentral, rest.WithOptionalBody, rest.WithAnyLevel),
 	}
@@ -102,8 +103,51 @@ func renameCluster(c *rest.Call, in api.Rename) (api.Cluster, error) {
 	return clusterOf(c.View)
 }
 
-func showCentral(c *rest.Call, v fsm.View) (api.Central, error) {
-	return centralOf(c, v), nil
+func (h *handlers) showCentral(c *rest.Call, v fsm.View) (api.Central, error) {
+	s := h.Overview.State(v)
+	voters := []api.Voter{}
+	var reachable []api.Ref
+	for _, n := range s.Nodes() {
+		if !n.Voter {
+			continue
+		}
+
+		voter := api.Voter{Ref: api.Ref{ID: n.ID, Name: n.Name}, Status: n.Status, CannotReach: rest.NonNil(n.CannotReach)}
+		if n.Load.ReportAge != 0 && n.Status != peer.StatusAlive {
+			voter.LastContact = &n.Load.ReportAge
+		}
+		voters = append(voters, voter)
+
+		isCutOff := slices.Contains(s.Peers.Of(s.Self).Load.BrokenLinks, n.ID)
+		if n.Status == peer.StatusAlive && !isCutOff {
+			reachable = append(reachable, voter.Ref)
+		}
+	}
+
+	fanout.Each(c.BoundedContext(), reachable, func(ctx context.Context, n api.Ref) {
+		progress := progressOf(s.Raft)
+		if n.ID != s.Self {
+			local, _ := c.Peers().Local(ctx, n.ID) // An error leaves the progress unknown.
+			progress = local.Progress
+		}
+		if progress == nil {
+			return
+		}
+
+		voter := &voters[slices.IndexFunc(voters, func(v api.Voter) bool { return v.ID == n.ID })]
+		voter.Lag = new(max(s.Raft.CommitIndex, progress.Applied) - progress.Applied)
+		if progress.LastContact >= 0 {
+			voter.LastContact = new(api.Duration(progress.LastContact.Round(time.Millisecond)))
+		}
+	})
+
+	out := centralOf(c, v)
+	out.Voters = &voters
+	return out, nil
+}
+
+func progressOf(r rest.RaftStatus) *rpc.Progress {
+	return &rpc.Progress{Applied: r.AppliedIndex, LastContact: r.LastContact}
 }
 
 func centralOf(c *rest.Call, v fsm.View) api.Central {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,11 +17,17 @@ import (
 
 func (h *handlers) nodeRoutes() []rest.Route {
 	return []rest.Route{
-		rest.FindRoute("/v1/nodes", fsm.RoleViewer, "List the nodes", h.listNodes, rest.WithScope, rest.WithFallback,
-			rest.WithFind("name", "state", "sessions", "cpu", "memory"),
+		rest.FindRoute("/v1/nodes", fsm.RoleViewer, "List the nodes", h.listNodes, rest.WithScope, rest.WithFallback, rest.WithStatus,
+			rest.WithFind("name", "status", "state", "role", "sessions", "cpu", "memory"),
+			rest.WithQuery("status", "only nodes that are alive, suspect, failed, stopped (which is left) or unknown"),
+			rest.WithQuery("role", "only nodes with the role central, voter, non-voter or edge; the central node is a voter too"),
+			rest.WithQuery("tag", "only nodes that have all of these tags, separated by commas"),
 			rest.WithQuery("day", "include the peak number of sessions for every ten minutes of the last 24 hours")),
 		rest.ShowRoute("/v1/nodes/{id}", fsm.RoleViewer, "Show a node, by name, ID or ID prefix",
-			h.showNode, rest.WithScope, rest.WithFallback, rest.WithQuery("count", "query the node for its current sessions and streams")),
+			h.showNode, rest.WithScope, rest.WithFallback, rest.WithStatus,
+			rest.WithQuery("count", "query the node for its current sessions and streams")),
+		rest.RawRoute(http.MethodGet, "/v1/prometheus/targets", fsm.RoleViewer,
+			"List the nodes' admin APIs for the HTTP service discovery of Prometheus", h.prometheusTargets),
 		rest.WriteRoute(http.MethodPatch, "/v1/nodes/{id}", fsm.KindUpdateNode, "Change a node's weight, priority, tags or public name",
 			h.updateNode, rest.WithCondition),
 		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/drain", fsm.KindSetNodeState,
@@ -58,12 +65,20 @@ func (h *handlers) listNodes(c *rest.Call, v fsm.View, q rest.FindRequest) (api.
 	if err != nil {
 		return api.List[api.Node]{}, err
 	}
+	isWanted, err := nodeFilter(c.Param("status"), c.Param("role"), c.Param("tag"))
+	if err != nil {
+		return api.List[api.Node]{}, err
+	}
+
 	s := h.Overview.State(v)
 	all := s.Nodes()
 	if c.Caller.Scope != nil { // FilterNode modifies the nodes, so build a private list.
 		all = overview.BuildNodes(s)
 	}
 	inside := rest.InScope(c.Caller.Scope, all, func(n api.Node) bool { return c.Caller.Scope.IncludesNode(n.Tags) })
+	if isWanted != nil {
+		inside = slices.DeleteFunc(slices.Clone(inside), func(n api.Node) bool { return !isWanted(n) })
+	}
 	return rest.Find(q, inside, nodeFinder(), func(n api.Node) api.Node {
 		if day {
 			n.DaySessions = h.Statistics.Nodes.Of(n.ID, c.Now())
@@ -74,6 +89,29 @@ func (h *handlers) listNodes(c *rest.Call, v fsm.View, q rest.FindRequest) (api.
 
 // stateAway is the list state of an unreachable node. It applies in addition to the state that an operator has set.
 const stateAway = "away"
+
+// nodeFilter returns the filter for the parameters status, role and tag, or nil if they are empty.
+func nodeFilter(status, role, tags string) (func(api.Node) bool, error) {
+	if status == api.StatusStopped {
+		status = string(peer.StatusLeft)
+	}
+
+	statuses := []peer.Status{"", peer.StatusAlive, peer.StatusSuspect, peer.StatusFailed, peer.StatusLeft, peer.StatusUnknown}
+	switch {
+	case status+role+tags == "":
+		return nil, nil
+	case !slices.Contains(statuses, peer.Status(status)):
+		return nil, rest.InvalidParameter("status", status, "use alive, suspect, failed, stopped or unknown")
+	case !slices.Contains([]string{"", "central", "voter", "non-voter", "edge"}, role):
+		return nil, rest.InvalidParameter("role", role, "use central, voter, non-voter or edge")
+	}
+
+	return func(n api.Node) bool {
+		hasRole := role == "" || role == n.Role || role == "voter" && n.Voter
+		lacks := func(tag string) bool { return tag != "" && !slices.Contains(n.Tags, tag) }
+		return hasRole && (status == "" || status == string(n.Status)) && !slices.ContainsFunc(strings.Split(tags, ","), lacks)
+	}, nil
+}
 
 func nodeFinder() rest.Finder[api.Node] {
 	return rest.Finder[api.Node]{
@@ -91,6 +129,8 @@ func nodeFinder() rest.Finder[api.Node] {
 		},
 		Columns: map[string]func(api.Node) string{
 			"name":     func(n api.Node) string { return n.Name },
+			"status":   func(n api.Node) string { return string(n.Status) },
+			"role":     func(n api.Node) string { return n.Role },
 			"state":    func(n api.Node) string { return string(n.State) },
 			"sessions": func(n api.Node) string { return rest.NumberKey(int64(n.Load.Sessions)) },
 			"cpu":      func(n api.Node) string { return rest.NumberKey(int64(n.Load.CPUPermille)) },

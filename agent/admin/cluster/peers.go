@@ -63,7 +63,7 @@ func internalDialBack(c *rest.Call, in rpc.DialBackRequest) (rpc.DialBackAnswer,
 
 func internalLocal(c *rest.Call, _ api.Nothing) (rpc.Local, error) {
 	local, count := c.Backend().Local(), c.Backend().Count()
-	local.Count = &count
+	local.Count, local.Progress = &count, progressOf(c.Backend().Raft())
 	return local, nil
 }
 

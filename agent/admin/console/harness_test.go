@@ -249,7 +249,7 @@ func testCluster() fakeAPI {
 		"GET /v1/whoami": api.Whoami{Kind: "token", ID: "abcdefgh", Name: "night-operator", Role: "admin", Node: central},
 		"GET /v1/status": api.Status{
 			Cluster: api.ClusterRef{Name: "reports"}, Node: central, Version: "1.4.2", Quorum: true, Central: &central,
-			Servers: api.Servers{Voters: 5, Reachable: 5},
+			Servers: api.Servers{Voters: 5, Reachable: 5, Survives: 2},
 			Counts: api.Counts{
 				Nodes: 5, NodesAlive: 5, Engines: 4, EnginesHealthy: 4, Sessions: 431, Tasks: 58, TasksPaused: 3, Running: 1,
 			},

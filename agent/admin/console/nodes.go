@@ -87,12 +87,6 @@ func (v *request) Memory(n api.Node) int {
 	return int(float64(total-min(n.Load.MemFreeBytes, total)) / float64(total) * 1000)
 }
 
-// Spare returns how many more voters can fail without the cluster losing its quorum.
-func (p *nodesPage) Spare() int {
-	s := p.Cluster.Servers
-	return max(0, s.Reachable-s.Voters/2-1)
-}
-
 // Note returns a short remark to show next to a node's state, or "".
 func (p *nodesPage) Note(n api.Node) string {
 	switch {

@@ -137,6 +137,7 @@ func TestResilienceSummaryCountsVotersAndReplicas(t *testing.T) {
 		{"an empty library", 3, 3, library(0), "would survive one disk failure"},
 	} {
 		v := &request{Cluster: api.Status{Servers: api.Servers{Voters: tt.voters, Reachable: tt.reachable}}}
+		v.Cluster.Servers.Survives = max(tt.reachable-tt.voters/2-1, 0)
 		if got := v.survives(tt.libraries).Title; !strings.Contains(got, tt.want) {
 			t.Errorf("%s: survives = %q, want %q", tt.name, got, tt.want)
 		}

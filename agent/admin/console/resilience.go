@@ -37,14 +37,14 @@ func safety(v *request) (*pageModel, error) {
 // library must keep a complete replica.
 func (v *request) survives(libraries []api.Library) *pageModel {
 	s := v.Cluster.Servers
-	spare := s.Reachable - s.Voters/2 - 1
+	spare := s.Survives
 	switch {
 	case s.Voters == 1:
 		return &pageModel{
 			Title: v.T("The cluster would not survive a disk failure"),
 			Lead:  v.T("Settings, tasks, licenses and tokens are stored on a single voter. Keep a backup elsewhere, or add two voters."),
 		}
-	case spare < 0:
+	case s.Reachable <= s.Voters/2:
 		return &pageModel{
 			Title: v.T("The cluster is read-only"),
 			Lead: v.T("Too few voters are reachable, and the latest changes may exist only on the unreachable ones. " +

@@ -17,8 +17,15 @@ func warningDesc() *prometheus.Desc {
 		[]string{"code", "severity", "object"}, nil)
 }
 
+func quorumDesc() *prometheus.Desc {
+	return prometheus.NewDesc("usher_raft_quorum", "1 if this node is in contact with a central node, and otherwise 0.", nil, nil)
+}
+
 // Describe implements prometheus.Collector.
-func (*Service) Describe(ch chan<- *prometheus.Desc) { ch <- warningDesc() }
+func (*Service) Describe(ch chan<- *prometheus.Desc) {
+	ch <- warningDesc()
+	ch <- quorumDesc()
+}
 
 // Collect implements prometheus.Collector.
 func (h *Service) Collect(ch chan<- prometheus.Metric) {
@@ -26,6 +33,12 @@ func (h *Service) Collect(ch chan<- prometheus.Metric) {
 	for labels, value := range s.series(s.warnings()) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels[:]...)
 	}
+
+	quorum := 0.0
+	if s.Raft.Quorum {
+		quorum = 1
+	}
+	ch <- prometheus.MustNewConstMetric(quorumDesc(), prometheus.GaugeValue, quorum)
 }
 
 // series returns the values of usher_warning by labels. It merges warnings with equal labels, since a duplicate would fail the

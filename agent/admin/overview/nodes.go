@@ -37,6 +37,11 @@ func nodeOf(s *State, n *fsm.Node, rules engineRules) api.Node {
 		Weight: n.Weight, Priority: n.Priority, Tags: rest.NonNil(n.Tags), Site: n.Site(), Programs: n.Programs,
 		Status: s.nodeStatus(n), Central: n.ID == s.Raft.Leader, Voter: slices.Contains(s.Raft.Voters, n.ID), Self: n.ID == s.Self,
 	}
+	out.Role = api.RoleOf(out)
+	if broken := s.cannotReach(n.ID); len(broken) > 0 {
+		out.CannotReach = rest.RefsOf(s.View, broken)
+	}
+
 	if n.State == peer.StateDraining {
 		if d := s.View.Drain(n.ID); d != nil {
 			out.StateThen = d.Then
@@ -80,6 +85,16 @@ func (s State) SessionNodes() []peer.ID {
 		gone := p != nil && (p.Status == peer.StatusFailed || p.Status == peer.StatusLeft)
 		if n.ID == s.Self || !gone || !s.Raft.Quorum {
 			out = append(out, n.ID)
+		}
+	}
+	return out
+}
+
+// FailedNodes returns the nodes that SessionNodes omits although they may only be frozen or cut off, and still have sessions.
+func (s State) FailedNodes() (out []api.Ref) {
+	for _, n := range s.members() {
+		if s.Peers.Of(n.ID).Status == peer.StatusFailed && s.Raft.Quorum {
+			out = append(out, rest.RefOf(s.View, n.ID))
 		}
 	}
 	return out

@@ -51,7 +51,7 @@ func New(d Deps) *Service { return &Service{Deps: d} }
 // Routes returns the routes for the status, the health check and the warnings.
 func (h *Service) Routes() []rest.Route {
 	return []rest.Route{
-		rest.ReadRoute("/v1/status", fsm.RoleViewer, "Show the status of the cluster", h.status, rest.WithFallback),
+		rest.ReadRoute("/v1/status", fsm.RoleViewer, "Show the status of the cluster", h.status, rest.WithFallback, rest.WithStatus),
 		rest.ReadRoute("/v1/health", "",
 			"Check health, for load balancers: 200, or 503 without a quorum or cluster state", h.health, rest.WithoutAuth),
 		rest.ListRoute("/v1/warnings", fsm.RoleViewer, "List the warnings", h.listWarnings, rest.WithFallback),

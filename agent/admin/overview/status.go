@@ -32,7 +32,7 @@ func statusOf(s State) api.Status {
 		Node: rest.RefOf(s.View, s.Self), Version: s.Local.Version, Started: s.Local.Started,
 		Quorum: s.Raft.Quorum, Starting: s.starting(), Index: s.View.Revision(), Door: s.Local.Door, API: s.Local.API,
 		OwnCertificates: s.Local.Ports != nil && s.Local.Ports.OwnCertificates,
-		Servers:         api.Servers{Voters: len(s.Raft.Voters), Reachable: s.reachableVoters()},
+		Servers:         s.servers(),
 		Raft: api.Raft{
 			State: s.Raft.State, Term: s.Raft.Term, LastIndex: s.Raft.LastIndex, CommitIndex: s.Raft.CommitIndex,
 			Applied: s.Raft.AppliedIndex, LastContact: api.Duration(s.Raft.LastContact),

@@ -124,7 +124,7 @@ func ManualWarning(code string, about api.WarningObject, text, page string) api.
 func (s State) collectWarnings() []api.Warning {
 	nodes := s.Nodes()
 	out := slices.Concat(s.newUserWarnings(), s.hiddenCauseWarnings(false), s.outageWarnings())
-	out = slices.Concat(out, s.quorumWarnings(), s.nodeWarnings(nodes), SiteWarnings(Sites(nodes)))
+	out = slices.Concat(out, s.quorumWarnings(), s.linkWarnings(), s.nodeWarnings(nodes), SiteWarnings(Sites(nodes)))
 	out = append(out, edgeWarnings(s.edges())...)
 	for _, of := range s.deps.Warnings {
 		out = append(out, of(s)...)

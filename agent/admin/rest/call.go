@@ -39,6 +39,7 @@ type Call struct {
 
 	values            url.Values // the parsed query, cached on first use
 	indexDone         bool       // the request has already waited for ?index, which it does only once
+	seenStatus        uint64     // the status digest that the caller knows, if its waits end when that changes; otherwise 0
 	announced         bool       // see announce
 	holdsResponseSlot bool       // the request counts toward MaxResponding
 

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -74,6 +75,7 @@ func streamEvents(c *Call) {
 	}()
 	v := c.s.cfg.Backend.View()
 	c.SetView(v)
+	c.seenStatus = c.s.cfg.StatusDigest()
 	st := newEventStream(c)
 	if resumed && after != v.Revision() {
 		st.sendEvent(api.Event{Revision: v.Revision(), Tables: EventTables()})
@@ -167,7 +169,13 @@ func (st *eventStream) batchInterval() time.Duration {
 
 // sendChanges sends an event for the changes since the previous one.
 func (st *eventStream) sendChanges(now fsm.View) {
-	if tables := changedTables(st.after, now); len(tables) > 0 {
+	tables, status := changedTables(st.after, now), st.c.s.cfg.StatusDigest()
+	if status != st.c.seenStatus && !slices.Contains(tables, "nodes") {
+		tables = append(tables, "nodes")
+	}
+	st.c.seenStatus = status
+
+	if len(tables) > 0 {
 		st.sendEvent(api.Event{Revision: now.Revision(), Tables: tables, Since: st.after})
 	}
 	st.after = now.Revision()

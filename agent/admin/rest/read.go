@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -109,6 +108,9 @@ func (c *Call) waitForIndex() error {
 	if err != nil || wait == 0 || c.indexDone {
 		return err
 	}
+	if c.Route.status {
+		c.seenStatus = c.s.cfg.StatusDigest()
+	}
 	news, err := c.waitForChange(after, wait)
 	c.indexDone, c.authRevision = true, 0 // Check the token again, because it may have expired during the wait.
 	if !c.networkAllowed() {
@@ -173,7 +175,7 @@ func (c *Call) waitForChange(after uint64, wait time.Duration) (news bool, err e
 	for seen := after; ; {
 		changed, err := c.waitForTables(c.Route.tables|signInTables, seen, time.Until(end))
 		v := c.s.cfg.Backend.View()
-		if err != nil || !changed || v.LastChange(c.Route.tables) > after {
+		if err != nil || !changed || v.LastChange(c.Route.tables) > after || c.hasNewStatus() {
 			return changed, err
 		}
 		if err := c.Caller.CheckStillValid(v, c.Now()); err != nil {
@@ -183,8 +185,12 @@ func (c *Call) waitForChange(after uint64, wait time.Duration) (news bool, err e
 	}
 }
 
-// waitForTables returns true as soon as one of the tables has changed after the given revision, or false when d has elapsed. It
-// fails if the client disconnects or the server stops. Without tables, it just waits for d.
+func (c *Call) hasNewStatus() bool {
+	return c.seenStatus != 0 && c.s.cfg.StatusDigest() != c.seenStatus
+}
+
+// waitForTables returns true as soon as one of the tables has changed after the given revision, or the status differs from c.seenStatus.
+// It returns false when d has elapsed, and fails if the client disconnects or the server stops. Without tables, it just waits for d.
 func (c *Call) waitForTables(tables fsm.Tables, after uint64, d time.Duration) (news bool, err error) {
 	c.s.stats.parked.Inc()
 	defer c.s.stats.parked.Dec()
@@ -192,8 +198,9 @@ func (c *Call) waitForTables(tables fsm.Tables, after uint64, d time.Duration) (
 	defer end.Stop()
 	for {
 		// Subscribe before reading the state, so that a change in between is not missed.
-		changed, leave := c.s.changes.watch(tables)
-		if news = c.s.cfg.Backend.View().LastChange(tables) > after; !news {
+		changed, leave := c.s.changes.watch(subject{tables, c.seenStatus != 0})
+		news = tables != 0 && (c.s.cfg.Backend.View().LastChange(tables) > after || c.hasNewStatus())
+		if !news {
 			select {
 			case <-changed:
 				leave()
@@ -232,81 +239,4 @@ func stoppingProblem() *api.Problem {
 	p := NewProblem(http.StatusServiceUnavailable, api.CodeClosing, "the agent is stopping", "use another node, or try again later")
 	p.RetryAfter = 1
 	return p
-}
-
-// changeWatcher wakes only the requests whose tables have changed. Waking thousands of requests for every write would cost more
-// than the write itself. For each set of tables, one goroutine checks every new state until a table changes or no request is
-// waiting.
-type changeWatcher struct {
-	view   func() fsm.View
-	mu     sync.Mutex
-	groups map[fsm.Tables]*watcherGroup
-}
-
-// watcherGroup represents the requests that wait for the next change to the same tables.
-type watcherGroup struct {
-	changed   chan struct{}
-	size      int
-	abandoned chan struct{} // closed when no request waits any more
-	done      chan struct{} // closed when the goroutine has ended
-}
-
-// watch returns a channel that is closed at the next change of one of the tables; without tables it
-// never is. The caller must call leave.
-func (n *changeWatcher) watch(tables fsm.Tables) (changed <-chan struct{}, leave func()) {
-	if tables == 0 {
-		return nil, func() {}
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	a := n.groups[tables]
-	if a == nil {
-		a = &watcherGroup{changed: make(chan struct{}), abandoned: make(chan struct{}), done: make(chan struct{})}
-		n.groups[tables] = a
-		seen := n.view().LastChange(tables)
-		go n.waitForChange(tables, seen, a)
-	}
-	a.size++
-	return a.changed, func() { n.unwatch(tables, a) }
-}
-
-func (n *changeWatcher) unwatch(tables fsm.Tables, a *watcherGroup) {
-	n.mu.Lock()
-	a.size--
-	last := a.size == 0
-	if last {
-		n.forget(tables, a)
-		close(a.abandoned)
-	}
-	n.mu.Unlock()
-	if last {
-		<-a.done
-	}
-}
-
-// forget removes the group a from the watcher, so that the next request that waits for these tables starts a new group. The caller
-// holds n.mu.
-func (n *changeWatcher) forget(tables fsm.Tables, a *watcherGroup) {
-	if n.groups[tables] == a {
-		delete(n.groups, tables)
-	}
-}
-
-func (n *changeWatcher) waitForChange(tables fsm.Tables, seen uint64, a *watcherGroup) {
-	defer close(a.done)
-	for {
-		v := n.view()
-		if v.LastChange(tables) > seen {
-			break
-		}
-		select {
-		case <-v.Newer():
-		case <-a.abandoned:
-			return
-		}
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.forget(tables, a)
-	close(a.changed)
 }

@@ -27,6 +27,7 @@ type Route struct {
 	list        bool        // supports paging with ?limit and ?cursor
 	Columns     []string    // columns by which the list can be sorted
 	tables      fsm.Tables  // tables whose changes end a wait for ?index
+	status      bool        // so does a change of Config.StatusDigest
 	Streams     bool        // the response is an endless stream, which has no deadline and its own metrics
 	query       []parameter // parameters in addition to the standard ones
 
@@ -110,6 +111,9 @@ func withStream(r *Route) { r.Streams = true }
 
 // WithTables declares the tables that the response depends on. ?index waits for changes to them.
 func WithTables(t fsm.Tables) Option { return func(r *Route) { r.tables = t } }
+
+// WithStatus lets a change of a node's status or of the quorum end a wait for ?index, although the revision stays the same.
+func WithStatus(r *Route) { r.status = true }
 
 // WithCreated makes 201 the status of a successful response.
 func WithCreated(r *Route) { r.Status = http.StatusCreated }

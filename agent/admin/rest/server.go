@@ -49,20 +49,21 @@ import (
 
 // Config holds the dependencies of a Server. Console and Registerer are optional. admin.Config describes the fields.
 type Config struct {
-	Backend    Backend
-	Peers      *rpc.Client
-	SignIns    SignIns
-	Hosts      []string
-	SocketUser func(net.Conn) (name string, role fsm.Role, err error)
-	Metrics    http.Handler
-	Console    func(api http.Handler) http.Handler
-	Endings    func(*Call, fsm.View, []fsm.Command) api.Endings // predicts what commands end; may be nil
-	Removal    func(*Call, fsm.View, []fsm.Command) api.Removal // predicts what commands take out of the cluster; may be nil
-	TLSPort    int
-	Opened     <-chan struct{} // see admin.Config
-	Now        func() time.Time
-	Log        zerolog.Logger
-	Registerer prometheus.Registerer
+	Backend      Backend
+	Peers        *rpc.Client
+	SignIns      SignIns
+	Hosts        []string
+	SocketUser   func(net.Conn) (name string, role fsm.Role, err error)
+	Metrics      http.Handler
+	Console      func(api http.Handler) http.Handler
+	Endings      func(*Call, fsm.View, []fsm.Command) api.Endings // predicts what commands end; may be nil
+	Removal      func(*Call, fsm.View, []fsm.Command) api.Removal // predicts what commands take out of the cluster; may be nil
+	StatusDigest func() uint64                                    // changes with the status of a node or of the quorum, but not with loads
+	TLSPort      int
+	Opened       <-chan struct{} // see admin.Config
+	Now          func() time.Time
+	Log          zerolog.Logger
+	Registerer   prometheus.Registerer
 }
 
 // Server serves the admin API on any number of listeners: see ServeLocal, ServeTCP and ServePeers. It is safe for concurrent use.
@@ -110,7 +111,9 @@ func New(cfg Config, routes []Route) *Server {
 		streams:       make(chan struct{}, maxStreams),
 		responseSlots: make(chan struct{}, MaxResponding),
 	}
-	s.changes = changeWatcher{view: func() fsm.View { return s.cfg.Backend.View() }, groups: map[fsm.Tables]*watcherGroup{}}
+	s.changes = changeWatcher{
+		view: func() fsm.View { return s.cfg.Backend.View() }, status: cfg.StatusDigest, groups: map[subject]*watcherGroup{},
+	}
 	s.socket = s.mux(OriginSocket)
 	s.tcp = s.guardTCP(s.mux(OriginTCP))
 	s.peers = s.mux(OriginPeer)

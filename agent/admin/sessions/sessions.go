@@ -167,7 +167,7 @@ func (h *handlers) sessionIn(c *rest.Call, v fsm.View, id string) (api.Session, 
 		}
 		missing = found.Missing
 	}
-	return api.Session{}, noSession(id, missing)
+	return api.Session{}, noSession(id, append(missing, h.Overview.State(v).FailedNodes()...))
 }
 
 func noSession(id string, missing []api.Ref) *api.Problem {
@@ -213,7 +213,7 @@ func (h *handlers) closeSession(c *rest.Call, _ api.Nothing) (api.Nothing, error
 		}
 	})
 	if !closed {
-		return api.Nothing{}, noSession(id, missing)
+		return api.Nothing{}, noSession(id, append(missing, h.Overview.State(v).FailedNodes()...))
 	}
 	h.sessions.Forget(hasID(id))
 

@@ -99,6 +99,7 @@ type meta struct {
 	Version string
 	Class   peer.Class
 	Addr    string // host:port when the host is a DNS name, else empty
+	API     string // see peer.Peer
 }
 
 var classCodes = []peer.Class{0: "", 1: peer.ClassServer, 2: peer.ClassEdge}
@@ -113,7 +114,11 @@ func encodeMeta(m meta) []byte {
 	}
 	b = appendString(b, printable(m.Name, maxNodeName))
 	b = appendString(b, printable(m.Version, maxVersion))
-	return appendString(b, m.Addr)
+	b = appendString(b, m.Addr)
+	if m.API != "" {
+		b = appendString(b, m.API)
+	}
+	return b
 }
 
 // decodeMeta reads what encodeMeta of this or a later version wrote.
@@ -133,6 +138,9 @@ func decodeMeta(b []byte) (meta, error) {
 		if _, _, err := splitAddr(m.Addr); err != nil {
 			d.fail("address")
 		}
+	}
+	if d.err == nil && len(d.b) > 0 {
+		m.API = printable(d.string("API address", maxAddr), maxAddr)
 	}
 	if d.err != nil {
 		return meta{}, d.err

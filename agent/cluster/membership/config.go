@@ -23,6 +23,7 @@ type Config struct {
 	Name    string // display name; shortened to 63 bytes
 	Version string // version of this binary; shortened to 64 bytes
 	Class   peer.Class
+	API     string // see peer.Peer
 
 	// Advertise is the host:port at which other nodes reach us. The host is an IP address or a DNS name, which the dialing node
 	// resolves.
@@ -187,7 +188,7 @@ func memberlistConfig(c Config, f *transport, d *delegate) *memberlist.Config {
 
 // localMeta returns this node's metadata.
 func localMeta(c Config) meta {
-	m := meta{Name: c.Name, Version: c.Version, Class: c.Class}
+	m := meta{Name: c.Name, Version: c.Version, Class: c.Class, API: c.API}
 	if host, _, _ := net.SplitHostPort(c.Advertise); net.ParseIP(host) == nil {
 		m.Addr = c.Advertise
 	}

@@ -95,7 +95,8 @@ func Open(cfg Config) (_ *Membership, err error) {
 func (m *Membership) selfPeer() peer.Peer {
 	own := localMeta(m.cfg)
 	return peer.Peer{ID: m.cfg.Self, Boot: m.cfg.Boot, Name: printable(own.Name, maxNodeName), Addr: m.cfg.Advertise,
-		Version: printable(own.Version, maxVersion), Class: m.cfg.Class, Status: peer.StatusAlive, Since: m.cfg.Now()}
+		Version: printable(own.Version, maxVersion), Class: m.cfg.Class, API: own.API, Status: peer.StatusAlive,
+		Since: m.cfg.Now()}
 }
 
 // Run keeps Peers up to date and joins contacts that are not alive members, at

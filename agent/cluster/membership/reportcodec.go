@@ -91,10 +91,7 @@ func optionalParts(l peer.Load) [][]byte {
 	}
 	m := l.Minute
 	minute := uvarints(uint64(m.Requests), uint64(m.Failures), uint64(m.Users), uint64(m.Half/minuteUnit), uint64(m.Most/minuteUnit))
-	alarms := uvarints(uint64(max(l.CertificateEnds.Unix(), 0)), uint64(len(l.Unreachable)))
-	for _, id := range l.Unreachable {
-		alarms = appendString(alarms, string(id))
-	}
+	alarms := appendIDs(uvarints(uint64(max(l.CertificateEnds.Unix(), 0))), l.Unreachable)
 	edges := uvarints(uint64(len(l.Edges)))
 	for _, id := range l.Edges {
 		edges = binary.AppendUvarint(edges, uint64(id))
@@ -106,8 +103,16 @@ func optionalParts(l peer.Load) [][]byte {
 	return [][]byte{
 		appendString(nil, l.Refuses), minute, alarms, usages, lists, edges,
 		uvarints(noReload), uvarints(bit(l.DoorDown)), uvarints(failures), uvarints(fromCluster), uvarints(builtin), traced,
-		uvarints(bit(l.DiskHangs)), certificates, causes,
+		uvarints(bit(l.DiskHangs)), certificates, causes, appendIDs(nil, l.BrokenLinks),
 	}
+}
+
+func appendIDs(b []byte, ids []peer.ID) []byte {
+	b = binary.AppendUvarint(b, uint64(len(ids)))
+	for _, id := range ids {
+		b = appendString(b, string(id))
+	}
+	return b
 }
 
 func uvarints(values ...uint64) (b []byte) {
@@ -227,6 +232,9 @@ func decodeReport(b []byte) (report, error) {
 			r.Load.Causes = append(r.Load.Causes, d.string("cause", maxCause))
 		}
 	}
+	if d.err == nil && len(d.b) > 0 {
+		r.Load.BrokenLinks = decodeIDs(&d)
+	}
 	if d.err != nil {
 		return report{}, d.err
 	}
@@ -237,13 +245,18 @@ func decodeAlarms(d *decoder, l *peer.Load) {
 	if ends := d.uint("certificate expiry", maxUnixTime); ends > 0 {
 		l.CertificateEnds = time.Unix(int64(ends), 0).UTC()
 	}
+	l.Unreachable = decodeIDs(d)
+}
+
+func decodeIDs(d *decoder) (ids []peer.ID) {
 	for range d.uint("unreachable count", peer.MaxUnreachable) {
 		id := peer.ID(d.string("unreachable node", len("aaaaaaaaaaaaaaaa")))
 		if !id.Valid() {
 			d.fail("unreachable node")
 		}
-		l.Unreachable = append(l.Unreachable, id)
+		ids = append(ids, id)
 	}
+	return ids
 }
 
 func decodeEngine(d *decoder) peer.EngineLoad {
@@ -278,6 +291,7 @@ func fit(r report) report {
 	l.Causes = truncate(l.Causes, peer.MaxCauses)
 	l.Minute = fitMinute(l.Minute)
 	l.Unreachable = truncate(l.Unreachable, peer.MaxUnreachable)
+	l.BrokenLinks = truncate(l.BrokenLinks, peer.MaxUnreachable)
 	l.Edges = truncate(l.Edges, peer.MaxEdges)
 	l.Engines = slices.Clone(l.Engines)
 	l.Engines = slices.DeleteFunc(l.Engines, func(e peer.EngineLoad) bool { return !peer.ValidName(e.Name) })

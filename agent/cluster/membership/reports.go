@@ -40,7 +40,8 @@ func (r report) hasNews(old report) bool {
 func (r report) isUrgent(old report) bool {
 	sameHealth := func(a, b peer.EngineLoad) bool { return a.Name == b.Name && a.Health == b.Health }
 	return r.Boot != old.Boot || !slices.Equal(r.Load.Unreachable, old.Load.Unreachable) || r.Load.DoorDown != old.Load.DoorDown ||
-		r.Load.DiskHangs != old.Load.DiskHangs || !slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameHealth)
+		r.Load.DiskHangs != old.Load.DiskHangs || !slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameHealth) ||
+		!slices.Equal(r.Load.BrokenLinks, old.Load.BrokenLinks)
 }
 
 // resembles reports whether r differs from the node's earlier report only by the drift of an idle machine.

@@ -353,6 +353,7 @@ func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	refusing.Load.Engines[0].CertificateEnds = 1 << 31
 	refusing.Load.DiskHangs = true
 	refusing.Load.Causes = peer.Causes{peer.CauseSeats}
+	refusing.Load.BrokenLinks = []peer.ID{refusing.ID}
 	later := append(append([]byte{200}, encodeReport(refusing)[1:]...), "what version 200 says more"...)
 	if got, err := decodeReport(later); err != nil || !cmp.Equal(got, refusing) {
 		t.Errorf("decodeReport of a later version = %+v, %v, want its known fields", got, err)

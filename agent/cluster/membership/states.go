@@ -181,7 +181,7 @@ func peersFromStates(states []nodeState) []peer.Peer {
 		if !ok || err != nil {
 			continue // NotifyAlive rejects such nodes
 		}
-		p := peer.Peer{ID: id, Boot: boot, Name: m.Name, Version: m.Version, Class: m.Class,
+		p := peer.Peer{ID: id, Boot: boot, Name: m.Name, Version: m.Version, Class: m.Class, API: m.API,
 			Addr: addrOf(s.Addr, s.Port, m), Status: statusOf(s.State)}
 		seen = append(seen, p)
 	}

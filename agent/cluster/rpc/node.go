@@ -83,6 +83,7 @@ type Local struct {
 	Differing []peer.ID   `json:"differing,omitempty"` // nodes whose replicated state differs from this node's
 	Stalling  []peer.ID   `json:"-"`                   // see consensus.Store.Stalling
 	Count     *api.Count  `json:"count,omitempty"`
+	Progress  *Progress   `json:"progress,omitempty"`
 	BackupDue time.Time   `json:"backup_due,omitzero"` // set if the scheduled backup is overdue
 	// SavesNoLibraries means that the node has no snapshot_dir.
 	SavesNoLibraries bool `json:"saves_no_libraries,omitempty"`
@@ -91,6 +92,12 @@ type Local struct {
 
 	SignIn *account.Attempt `json:"sign_in,omitempty"` // the latest response from the active identity provider
 	Ports  *Ports           `json:"ports,omitempty"`   // nil while the node is starting
+}
+
+// Progress says how well a node keeps up with Raft.
+type Progress struct {
+	Applied     uint64        `json:"applied"`
+	LastContact time.Duration `json:"last_contact"` // see consensus.Status
 }
 
 // Outage describes an application none of whose engines accepts new sessions, as the node's door sees it.

@@ -201,9 +201,10 @@ func TestShippedRulesAndDashboardWorkInPrometheus(t *testing.T) {
 	const shipped = "../../../docs/prometheus/"
 	s := newMonitoredCluster(t, "promtool", "--api-tls", "internal")
 	config := strings.ReplaceAll(s.read(shipped+"prometheus.yml"), "15s", "2s")
-	for i, a := range s.Agents {
+	for i, a := range s.Agents[:2] { // The third node must be discovered, and only once.
 		config = strings.Replace(config, fmt.Sprintf("10.0.0.%d:14748", i+1), a.API, 1)
 	}
+	config = regexp.MustCompile(`.*10\.0\.0\.3.*\n`).ReplaceAllString(config, "")
 	rules := s.read(shipped + "usher-rules.yml")
 	for name, text := range map[string]string{
 		"prometheus.yml": config, "usher-rules.yml": rules, "usher-ca.pem": s.usher("cluster ca"),

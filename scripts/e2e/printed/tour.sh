@@ -44,10 +44,12 @@ tour_command() {
     'kill -9 PID')
       central=$(usher central show | sed -n 's/^central *//p')
       killed_at=$(date +%s)
-      in_terminal "${1/PID/$(awk -v node="$central" '$1 == node { print $NF }' "$work/demo.log")}"
+      in_terminal "${1/PID/$(awk -v node="$central" '$1 == node { print $NF }' "$work/demo.log")}" &&
+        soon grep -q "$central has failed" "$work/watch.log" && grep -q 'is elected as the central node' "$work/watch.log" &&
+        grep -q "$central is suspected" "$work/watch.log"
       ;;
-    'usher status') soon terminal_shows "${@//node-?/...}" && ! shows "central $central" ;; # a reader would also look again
-    'usher members') soon terminal_shows "$@" ;;
+    *'members --watch &') eval "${1%&} >$work/watch.log 2>&1 &" && soon grep -q '^watching 3 nodes' "$work/watch.log" ;;
+    'usher members') soon terminal_shows "$@" ;; # a reader would also look again
     'for port '*)
       bash -c "$(sed -n 's/^  start it again: //p' "$work/demo.log")" >"$work/again.log" 2>&1 &
       soon terminal_has "$@"

@@ -17,7 +17,10 @@ import (
 // Commands returns the commands that operate a cluster.
 func Commands(p *command.Program) []*cli.Command {
 	return []*cli.Command{
-		{Name: "members", Usage: "list the nodes; the same as usher node list", Action: p.Action(command.Exactly(0), nodeList)},
+		{
+			Name: "members", Usage: "list or watch the nodes; the same as usher node list", Flags: listFlags(),
+			Action: p.Action(command.Exactly(0), nodeList),
+		},
 		statusCommand(p), consoleCommand(p), warningCommand(p), nodeCommand(p),
 		settingCommand(p), auditCommand(p), centralCommand(p), clusterCommand(p), caCommand(p),
 	}
@@ -90,7 +93,7 @@ func centralCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "central", Usage: "show or change which node is central",
 		Subcommands: []*cli.Command{
-			{Name: "show", Usage: "show which node is central", Action: p.Action(command.Exactly(0), centralShow)},
+			{Name: "show", Usage: "show which node is central, and how each voter keeps up", Action: p.Action(command.Exactly(0), centralShow)},
 			{
 				Name: "move", Usage: "move the central role to another voter", ArgsUsage: "[NODE]",
 				Description: "If you omit NODE, the cluster chooses one. Sessions are not affected.",
@@ -107,7 +110,26 @@ func centralShow(c *command.Call) error {
 	}
 	return c.PrintState(r, r.Meta, func(o *output.Printer) {
 		o.Facts("central", output.RefName(r.Node, "none"), "term", fmt.Sprint(r.Term))
+		if r.Voters != nil {
+			o.Line("")
+			printVoters(o, *r.Voters)
+		}
 	})
+}
+
+func printVoters(o *output.Printer, all []api.Voter) {
+	var rows [][]string
+	for _, v := range all {
+		contact, lag := "", ""
+		if v.LastContact != nil {
+			contact = v.LastContact.String() + " ago"
+		}
+		if v.Lag != nil {
+			lag = fmt.Sprint(*v.Lag)
+		}
+		rows = append(rows, []string{v.Name, statusText(v.Status), contact, lag, output.NodeNames(v.CannotReach, ", ")})
+	}
+	o.Table([]string{"VOTER", "STATUS", "LAST CONTACT", "LAG", "CANNOT REACH"}, rows)
 }
 
 func centralMove(c *command.Call) error {

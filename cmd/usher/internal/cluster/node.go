@@ -24,7 +24,7 @@ func nodeCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "node", Usage: "list, change, drain, restart and remove nodes",
 		Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list the nodes", Action: p.Action(command.Exactly(0), nodeList)},
+			{Name: "list", Usage: "list the nodes", Flags: listFlags(), Action: p.Action(command.Exactly(0), nodeList)},
 			{Name: "show", Usage: "show one node with its engines", ArgsUsage: "NODE",
 				Flags:  []cli.Flag{command.BoolFlag("day", "show the node's statistics for the last 24 hours instead")},
 				Action: p.Action(command.Exactly(1), nodeShow)},
@@ -134,60 +134,6 @@ func nodeOrSelf(c *command.Call) (string, error) {
 	return string(s.Node.ID), err
 }
 
-func nodeList(c *command.Call) error {
-	l, err := command.ListAll(c, c.API.Nodes)
-	if err != nil {
-		return err
-	}
-	return c.PrintState(l, l.Meta, func(o *output.Printer) {
-		printNodes(o, l.Items, true)
-	})
-}
-
-// printNodes prints the table of nodes, and marks the responding node with an asterisk.
-func printNodes(o *output.Printer, all []api.Node, versions bool) {
-	head := []string{"NAME", "ID", "STATUS", "STATE", "ROLE", "ENGINES", "SESSIONS", "CPU", "DOOR", "CLUSTER PORT", "LOAD"}
-	if versions {
-		head = append(head, "VERSION")
-	}
-	var rows [][]string
-	for _, n := range all {
-		name := n.Name
-		if n.Self {
-			name += " *"
-		}
-		healthy := 0
-		var loads []string
-		for _, e := range n.Engines {
-			if e.Health == peer.Healthy {
-				healthy++
-			}
-			if load := output.Load(e.Usage); load != "" && len(n.Engines) > 1 {
-				loads = append(loads, e.Name+" "+load)
-			} else if load != "" {
-				loads = append(loads, load)
-			}
-		}
-		rows = append(rows, []string{
-			name, n.ID.Short(), string(n.Status), string(n.State), nodeRoles(n), fmt.Sprintf("%d/%d", healthy, len(n.Engines)),
-			fmt.Sprint(n.Load.Sessions), nodeLoad(n), n.Door, n.ClusterAddr, strings.Join(loads, ", "), n.Version,
-		}[:len(head)])
-	}
-	o.Table(output.WithColumn(head, rows, 2, "SITE", func(i int) string { return all[i].Site }))
-}
-
-func nodeRoles(n api.Node) string {
-	switch {
-	case n.Central:
-		return "central"
-	case n.Voter:
-		return "voter"
-	case n.Class == peer.ClassServer:
-		return "non-voter"
-	}
-	return string(n.Class)
-}
-
 func nodeLoad(n api.Node) string {
 	// Without a current report, a number would be misleading.
 	if n.Load.ReportAge == 0 || n.Status == peer.StatusFailed || n.Status == peer.StatusLeft {
@@ -212,13 +158,13 @@ func nodePrint(c *command.Call, n api.Node) error {
 		o.Facts(
 			"name", n.Name,
 			"id", string(n.ID),
-			"status", string(n.Status),
+			"status", statusText(n.Status),
 			"since", c.RelativeTime(n.Since),
 			"state", string(n.State),
 			"until", c.RelativeTime(n.StateUntil),
 			"then", thenText(n),
 			"reason", n.StateReason,
-			"role", nodeRoles(n),
+			"role", api.RoleOf(n),
 			"site", n.Site,
 			"door", n.Door,
 			"public name", n.PublicName,

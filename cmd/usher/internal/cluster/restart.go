@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -479,22 +480,37 @@ func checkUntilRestart(c *command.Call) error {
 // whyNeeded says why a restart of n would cost the cluster its quorum, or returns "". Among voters that have all been drained for a
 // restart, the first may go ahead.
 func whyNeeded(n api.Node, all []api.Node) string {
-	var voters int
-	var away []string
+	var q placement.Quorum
+	var away, links []string
 	for _, o := range all {
-		if o.Voter {
-			voters++
+		if !o.Voter {
+			continue
 		}
+		q.Voters++
+
 		goesFirst := o.Restart != nil && (n.Restart == nil || o.Modified < n.Modified)
-		if o.Voter && o.ID != n.ID && (o.Status != peer.StatusAlive || goesFirst) {
+		switch {
+		case o.ID == n.ID:
+			continue
+		case o.Status != peer.StatusAlive || goesFirst:
 			away = append(away, o.Name)
+			continue
+		}
+
+		q.Up = append(q.Up, o.ID)
+		for _, other := range o.CannotReach {
+			q.Broken = append(q.Broken, [2]peer.ID{o.ID, other.ID})
+			links = append(links, o.Name+" cannot reach "+other.Name)
 		}
 	}
-	if !n.Voter || voters <= 2 || voters-1-len(away) > voters/2 { // With two voters, every restart costs the quorum.
+
+	if !n.Voter || q.Voters <= 2 || q.Holds() { // With two voters, every restart costs the quorum.
 		return ""
 	}
-	return "a restart of " + n.Name + " would cost the quorum, because these voters are down or have not finished a planned restart: " +
-		strings.Join(away, ", ")
+	if len(away) > 0 {
+		links = append(links, "these voters are down or have not finished a planned restart: "+strings.Join(away, ", "))
+	}
+	return "a restart of " + n.Name + " would cost the quorum, because " + strings.Join(links, ", and ")
 }
 
 // checkSpare returns an error if the cluster cannot do without a node that is about to be drained for a restart. With two
@@ -502,7 +518,7 @@ func whyNeeded(n api.Node, all []api.Node) string {
 func checkSpare(c *command.Call, n api.Node) error {
 	all, err := command.ListAll(c, c.API.Nodes)
 	if why := whyNeeded(n, all.Items); why != "" {
-		return command.Failed("run the command again when they are active; "+n.Name+" is unchanged", "%s", why)
+		return command.Failed("run the command again when they are active and reach each other; "+n.Name+" is unchanged", "%s", why)
 	}
 	voters := slices.DeleteFunc(slices.Clone(all.Items), func(o api.Node) bool { return !o.Voter })
 	if n.Voter && len(voters) <= 2 && len(all.Items) > 1 {

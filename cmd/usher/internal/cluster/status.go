@@ -18,15 +18,29 @@ import (
 func statusCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "status", Usage: "show the state of the cluster",
-		Flags:  []cli.Flag{command.BoolFlag("day", "show statistics for the last 24 hours instead")},
+		Description: "With --check, the exit code is 0 if the cluster has a quorum, and no critical warning that is neither silenced nor " +
+			"acknowledged. It is 3 without a quorum, 4 if the agent does not respond, and otherwise 1.",
+		Flags: []cli.Flag{
+			command.BoolFlag("day", "show statistics for the last 24 hours instead"),
+			command.BoolFlag("check", "only give the cluster's health, as the exit code"),
+			command.DurationInRange(command.DurationFlag("wait", "like --check, but wait this long for health, and for an agent that "+
+				"is starting"), maxDrain),
+			command.BoolFlag("voters", "like --check, but require only a quorum in which all voters reach each other"),
+		},
 		Action: p.Action(command.Exactly(0), statusRun),
 	}
 }
 
 func statusRun(c *command.Call) error {
-	if c.CLI.Bool("day") {
+	switch isCheck := c.CLI.Bool("check") || c.CLI.Bool("voters") || c.CLI.IsSet("wait"); {
+	case isCheck && c.CLI.Bool("day"):
+		return command.Usage("omit --day", "statistics are no part of a check")
+	case isCheck:
+		return checkHealth(c)
+	case c.CLI.Bool("day"):
 		return showStatistics(c, "")
 	}
+
 	s, err := command.Invoke(c, c.API.Status)
 	if err != nil {
 		return err
@@ -51,7 +65,8 @@ func statusRun(c *command.Call) error {
 		o.Facts(
 			"cluster", s.Cluster.Name,
 			"central", output.RefName(s.Central, "none"),
-			"voters", fmt.Sprintf("%d of %d reachable", s.Servers.Reachable, s.Servers.Voters),
+			"voters", votersText(s.Servers),
+			"survives", survivesText(s),
 			"nodes", fmt.Sprintf("%d of %d alive", s.Counts.NodesAlive, s.Counts.Nodes),
 			"engines", fmt.Sprintf("%d of %d healthy", s.Counts.EnginesHealthy, s.Counts.Engines),
 			"sessions", fmt.Sprint(s.Counts.Sessions),
@@ -68,6 +83,18 @@ func statusRun(c *command.Call) error {
 		printEdges(o, s.Edges)
 		printWarnings(o, s)
 	})
+}
+
+// survivesText says how many voters may fail. It returns "" without a quorum, and for an agent of 0.10.0, whose number is always 0.
+func survivesText(s api.Status) string {
+	hasNoNumber := s.Servers.Survives == 0 && s.Servers.BrokenLinks == 0 && s.Servers.Reachable > s.Servers.Voters/2+1
+	switch {
+	case !s.Quorum || hasNoNumber:
+		return ""
+	case s.Servers.Survives == 0:
+		return "no failure of a voter"
+	}
+	return "the failure of " + output.Plural(s.Servers.Survives, "voter")
 }
 
 // printWarnings prints the status's warnings with their severity.

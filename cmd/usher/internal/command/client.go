@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -201,7 +202,11 @@ func (p *Program) actionWith(connect func(context.Context, *cli.Context) (*api.C
 		}
 		defer client.Close()
 		call := &Call{Program: p, CLI: c, API: client, Ctx: ctx}
-		err = do(call)
+		if isReading(c) {
+			err = call.read(do)
+		} else {
+			err = do(call)
+		}
 		call.Ctx = context.WithoutCancel(ctx) // An interrupted command cleans up too, within --timeout.
 		for _, undo := range call.Undo {
 			undo()
@@ -225,6 +230,19 @@ type Call struct {
 
 	// Undo reverts the preparations for a change when the command ends. The command clears it once the change is stored.
 	Undo []func()
+
+	missing *atomic.Pointer[[]api.Ref] // the nodes that the last incomplete list has omitted; nil unless the command only reads
+}
+
+// Reconnect looks for the local agent again, whose socket may have appeared since. It keeps the client if that fails.
+func (c *Call) Reconnect() {
+	if c.Address(c.CLI) != "" {
+		return
+	}
+	if client, err := c.connect(c.Ctx, c.CLI); err == nil {
+		c.API.Close()
+		c.API = client
+	}
 }
 
 // withTimeout derives a context that expires after --timeout.
@@ -236,7 +254,12 @@ func (c *Call) withTimeout() (context.Context, context.CancelFunc) {
 func Request[T any](c *Call, f func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := c.withTimeout()
 	defer cancel()
-	return f(ctx)
+
+	out, err := f(ctx)
+	if l, ok := any(out).(interface{ Omitted() []api.Ref }); ok && c.missing != nil && len(l.Omitted()) > 0 {
+		c.missing.Store(new(l.Omitted()))
+	}
+	return out, err
 }
 
 // Do makes one API request that has no result, limited by --timeout.

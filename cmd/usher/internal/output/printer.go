@@ -108,7 +108,7 @@ func (o *Printer) colorWord(word string) string {
 	switch word {
 	case "alive", "active", "healthy", "valid", "succeeded":
 		color = green
-	case "draining", "standby", "suspect", "unhealthy", "unknown", "left", "used up", "paused", "pending", "claimed", "started",
+	case "draining", "standby", "suspect", "unhealthy", "unknown", "stopped", "used up", "paused", "pending", "claimed", "started",
 		"skipped", "cancelled":
 		color = yellow
 	case "failed", "dead", "lost", "missed", "expired", "revoked":

@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Commands returns the commands for applications, sessions and their placement.
@@ -289,6 +290,15 @@ func sessionID(c *command.Call, word string) (string, error) {
 		return "", err
 	}
 	found := idsWithPrefix(l.Items, word)
+	if len(found) == 0 { // The list leaves out failed nodes, which may only be frozen.
+		nodes, _ := command.ListAll(c, command.AllowStale(c.API.Nodes))
+		for _, n := range nodes.Items {
+			if ref := (api.Ref{ID: n.ID, Name: n.Name}); n.Status == peer.StatusFailed && !slices.Contains(l.Missing, ref) {
+				l.Missing = append(l.Missing, ref)
+			}
+		}
+	}
+
 	switch {
 	case len(found) == 1:
 		return found[0], nil

@@ -5,7 +5,7 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="usher",instance="a"}', values: 1+0x20}
-      - {series: 'usher_raft_leader{job="usher",instance="a"}', values: 1 0 0 1+0x17}
+      - {series: 'usher_raft_quorum{job="usher",instance="a"}', values: 1 0 0 1+0x17}
       - {series: 'usher_warning{job="usher",instance="a",code="election",severity="warning"}', values: _ 1 1 stale}
       - {series: 'usher_warning{job="usher",instance="a",code="node_failed",severity="warning",object="n3"}', values: 0+0x20}
     promql_expr_test:
@@ -15,7 +15,7 @@ tests:
     input_series:
       - {series: 'up{job="usher",instance="a"}', values: 1+0x20}
       - {series: 'up{job="usher-test",instance="c"}', values: 0+0x20}
-      - {series: 'usher_raft_leader{job="usher",instance="a"}', values: 1+0x20}
+      - {series: 'usher_raft_quorum{job="usher",instance="a"}', values: 1+0x20}
       - {series: 'usher_warning{job="usher",instance="a",code="task_failed",severity="warning",object="x"}', values: 1+0x20}
       - {series: 'usher_warning{job="usher",instance="b",code="task_failed",severity="warning",object="x"}', values: 1+0x20}
     promql_expr_test:

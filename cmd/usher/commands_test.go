@@ -215,7 +215,7 @@ func commandLines(imports string) []commandLine {
 		{"user-set-role", []string{"user", "set", "night", "--role", "author"}},
 		{"user-password", []string{"user", "password", "night", "--password-file", "testdata/password.txt"}},
 		{"user-list", []string{"user", "list"}},
-		{"user-disable", []string{"user", "disable", "night", "--yes"}},
+		{"user-disable", []string{"user", "disable", "night"}},
 		{"user-enable", []string{"user", "enable", "night"}},
 		{"user-remove", []string{"user", "remove", "night", "--yes"}},
 		{"user-sign-out", []string{"user", "sign-out", "ada@corp.example", "--yes"}},

@@ -9,6 +9,7 @@
 # folders.
 
 require "json"
+require "socket"
 require "tempfile"
 
 # Vagrant 2.4 is the first that picks a box for an Arm host. On a Mac, older ones run emulated and cannot tell that they are on one.
@@ -30,14 +31,34 @@ module Usher
   # This must not be the provider's default network, in which all machines have the same address.
   NETWORK ||= "192.168.56"
   NODES ||= (1..3).to_h { |n| ["n#{n}", "#{NETWORK}.#{10 + n}"] }.freeze
-  DOORS ||= NODES.keys.zip(8081..).to_h.freeze # the host's ports
+  DOOR ||= 8080 # No port is forwarded to it, because the host may be using any of its own.
+  CONSOLE ||= 14748
   FIRST ||= NODES.keys.first
   INBOX ||= "/home/vagrant/usher" # mode 0700
   PROVISION ||= "#{INBOX}/provision.sh --timeout 300" # three machines can make a laptop very slow
   SOURCE ||= __dir__
   ARCHITECTURES ||= { "x86_64" => "amd64", "aarch64" => "arm64" }.freeze
-  # These providers would forward a port from all of the host's addresses, and the doors have no sign-in.
-  UNFORWARDED ||= %i[vmware_desktop parallels].freeze
+
+  # Before 2.4, Vagrant ignores architectures and takes a provider's last box in the catalog, which may be for Arm. Those versions get
+  # here only on amd64, so this hides the other boxes from them.
+  module OnlyAmd64
+    def initialize(version = nil, **) #: (Hash[String, untyped]?, **untyped) -> void
+      boxes = version&.fetch("providers", nil)&.select { |box| [nil, "unknown", "amd64"].include?(box["architecture"]) }
+      super(version&.merge("providers" => boxes))
+    end
+  end
+  Vagrant::BoxMetadata::Version.prepend(OnlyAmd64) unless Vagrant.version?(">= 2.4.0")
+
+  # listens? reports whether this host can connect to the port.
+  def self.listens?(address, port) #: (String, Integer) -> bool
+    Socket.tcp(address, port, connect_timeout: 3) { true }
+  rescue SystemCallError, IOError
+    false
+  end
+
+  def self.free_port #: () -> Integer
+    TCPServer.open("127.0.0.1", 0) { |server| server.addr[1] }
+  end
 
   class BuildError < Vagrant::Errors::VagrantError
     error_message("usher cannot be built. Go 1.26 or later (https://go.dev/dl) must be on this host's PATH. Then run vagrant up again.")
@@ -163,14 +184,11 @@ module Usher
 
     def finish(nodes) #: (Array[Guest]) -> void
       nodes.first.output("#{PROVISION} wait #{nodes.size} && usher demo fill")
-      doors = nodes.map(&:name).map do |name|
-        UNFORWARDED.include?(machine.provider_name) ? "http://#{NODES[name]}:8080" : "http://127.0.0.1:#{DOORS[name]}"
-      end
       machine.env.ui.info(<<~TEXT)
 
         The cluster is ready. Each of these addresses is a door to the same documents:
 
-          #{doors.map { |door| "#{door}/usher/" }.join("\n  ")}
+          #{nodes.map { |guest| door(guest.name) }.join("\n  ")}
 
         Next, try these commands:
 
@@ -188,8 +206,26 @@ module Usher
           vagrant up n1
           vagrant destroy -f n1 && vagrant up
 
-        For the console, run vagrant ssh n1, and there sudo usher console. Its link works on this host while that shell is open.
+        #{console}
       TEXT
+    end
+
+    # door says how this host reaches a machine's portal. A VPN or WSL can hide the private network, but not SSH.
+    def door(name) #: (String) -> String
+      return "http://#{NODES[name]}:#{DOOR}/usher/" if Usher.listens?(NODES[name], DOOR)
+
+      port = Usher.free_port
+      "http://127.0.0.1:#{port}/usher/ while this runs: vagrant ssh #{name} -- -N -L #{port}:127.0.0.1:#{DOOR}"
+    end
+
+    # console says how this host reaches the console.
+    def console #: () -> String
+      steps = "and there sudo usher console. Its link works on this host while that shell is open"
+      return "For the console, run vagrant ssh n1, #{steps}." unless Usher.listens?("127.0.0.1", CONSOLE)
+
+      port = Usher.free_port
+      "For the console, run vagrant ssh n2 -- -L #{port}:127.0.0.1:#{CONSOLE}, #{steps},\n" \
+        "if you change its port to #{port}. This host already uses port #{CONSOLE}."
     end
   end
 
@@ -218,15 +254,10 @@ Vagrant.configure("2") do |config|
 
   Usher::NODES.each do |name, address|
     config.vm.define name, primary: name == Usher::FIRST do |node|
-      door = { id: "door", guest: 8080, host: Usher::DOORS[name], host_ip: "127.0.0.1" }
       node.vm.hostname = name
       node.vm.network "private_network", ip: address
-      node.vm.network "forwarded_port", **door
-      Usher::UNFORWARDED.each do |provider|
-        node.vm.provider(provider) { |_, override| override.vm.network "forwarded_port", **door, disabled: true }
-      end
       # The console listens on the guest's loopback, which a forwarded port cannot reach, so SSH carries it.
-      node.ssh.extra_args = ["-L", "127.0.0.1:14748:127.0.0.1:14748"] if name == Usher::FIRST
+      node.ssh.extra_args = ["-L", "127.0.0.1:#{Usher::CONSOLE}:127.0.0.1:#{Usher::CONSOLE}"] if name == Usher::FIRST
       %w[virtualbox vmware_desktop parallels libvirt].each do |provider|
         node.vm.provider(provider) do |p|
           p.memory = 1024

@@ -80,10 +80,11 @@ module Namespaces
     # Like VirtualBox's, the action up fetches the box only for a new machine, and also runs the provisioners of one that is running.
     def action(name) #: (Symbol) -> Vagrant::Action::Builder
       running = state.id == :running
-      boot = running ? [] : [Network, Builtin::SetHostname, Boot, Builtin::WaitForCommunicator]
+      boot = running ? [] : [Builtin::HandleForwardedPortCollisions, Network, Builtin::SetHostname, Boot, Builtin::WaitForCommunicator]
       box = @machine.id ? Builtin::BoxCheckOutdated : Builtin::HandleBox
       steps = {
         up: [box, Builtin::ConfigValidate, Builtin::Provision, *boot], provision: [Builtin::Provision], ssh_run: [Builtin::SSHRun],
+        ssh: [Builtin::SSHExec],
         halt: running ? [[Builtin::GracefulHalt, :poweroff, :running], PowerOff] : [], destroy: [PowerOff, Delete]
       }.fetch(name)
       Vagrant::Action::Builder.new.tap { |builder| steps.each { |step| builder.use(*step) } }

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Tests the Vagrantfile with real Vagrant: where it looks for the box, a failed first attempt, the commands that it prints, the
-# replacement of each machine, a halt, and a new binary. The machines are Debian containers with systemd, sshd and NetworkManager (see
+# Tests the Vagrantfile with real Vagrant: which box it fetches, a failed first attempt, taken ports, the addresses and commands that it
+# prints, the replacement of each machine, a halt, and a new binary.
+# The machines are Debian containers with systemd, sshd and NetworkManager (see
 # provider.rb), in a network of their own. It needs root, vagrant, debootstrap, socat and a cgroup2 mount.
 #
 #   ./scripts/e2e/vagrant/run.sh                      with a binary built from this checkout
@@ -26,6 +27,9 @@ make_box() {
   tar -C "$root" --exclude '*.deb' -cf "$work/box/root.tar" .
   echo '{"provider":"namespaces"}' >"$work/box/metadata.json"
   publish_box test/first namespaces "$work/box"
+  # Like AlmaLinux's catalog, this one lists a box for Arm last.
+  sed -i 's|{"name": "namespaces", |&"architecture": "amd64", |
+    s|}]}]}|}, {"name": "namespaces", "architecture": "arm64", "url": "'"$catalog"'/arm.box"}]}]}|' "$work/catalog/namespaces.json"
   sed 's,test/first,almalinux/9,' "$work/catalog/namespaces.json" >"$work/catalog/almalinux.json"
 }
 
@@ -78,7 +82,7 @@ one_cluster() {
   local n
   for n in 1 2 3; do
     within 60 "n$n sees three live nodes" says 'nodes  *3 of 3 alive' on "n$n" 'sudo usher status'
-    within 60 "the door of n$n shows the portal" says Flights curl -fsS "http://127.0.0.1:808$n/usher/"
+    within 60 "the door of n$n shows the portal" says Flights curl -fsS "http://192.168.56.1$n:8080/usher/"
   done
   echo "ok: three live nodes"
 }
@@ -111,13 +115,41 @@ change_box() {
   expect "Vagrant fetches no box, and looks for no update" fails grep . "$work/urls"
 }
 
+# in_background COMMAND... runs a command until the test ends.
+in_background() {
+  mkdir -p "$cgroup/host"
+  (echo "$BASHPID" >"$cgroup/host/cgroup.procs" && "$@") </dev/null &
+}
+
+# use_tunnels follows what vagrant up prints on a host that uses the console's port, and cannot reach the private network.
+use_tunnels() {
+  local door tunnel
+  ip address delete 192.168.56.1/24 dev private
+  in_background socat TCP-LISTEN:14748,bind=127.0.0.1,fork /dev/null
+  expect "up without a route to the machines" vagrant up
+  cp "$work/said" "$work/tunnels"
+
+  read -r door tunnel < <(sed -n 's/^  \(http.*\) while this runs: \(vagrant ssh n2 .*\)/\1 \2/p' "$work/tunnels")
+  in_background bash -c "$tunnel"
+  within 60 "the printed tunnel leads to the portal" says Flights curl -fsS "$door"
+
+  tunnel=$(grep -o 'vagrant ssh n2 -- -L [0-9:.]*' "$work/tunnels")
+  in_background bash -c "$tunnel -N"
+  expect "the console prints a link" on n2 'sudo usher console'
+  door=$(grep -om 1 'http://127.0.0.1:14748/[^[:space:]]*' "$work/said")
+  door=${door/14748/$(sed -n 's/.*change its port to \([0-9]*\).*/\1/p' "$work/tunnels")}
+  within 60 "the link works at the printed port" curl -fsS "$door"
+  ip address add 192.168.56.1/24 dev private
+}
+
 operate() {
-  local name line
+  local name line port
   ip link set lo up
   ip link add private up type bridge
+  ip address add 192.168.56.1/24 dev private
   cd "$work/project"
-  mkdir -p "$cgroup/catalog"
-  (echo "$BASHPID" >"$cgroup/catalog/cgroup.procs" && serve_catalog) &
+  for port in 8080 8081 8082 8083; do in_background socat "TCP-LISTEN:$port,fork" /dev/null; done
+  in_background serve_catalog
   expect "the catalog responds" soon curl -fsS "$catalog/namespaces.json"
 
   find_box
@@ -128,14 +160,17 @@ operate() {
   expect "after it has created n1" running n1
   expect "the next up completes the cluster" vagrant up
   sed -n 's/^  \(vagrant ssh .*\)/\1/p' "$work/said" >"$work/tour"
+  grep '^  http' "$work/said" >"$work/doors"
+  expect "it prints the doors" diff "$work/doors" <(printf '  http://192.168.56.1%d:8080/usher/\n' 1 2 3)
   one_cluster
-  expect "the box came from the catalog alone" diff <(sort -u "$work/urls") <(printf '%s\n' "$catalog"/namespaces.{box,json})
+  expect "only the catalog and its box for amd64 were fetched" diff <(sort -u "$work/urls") <(printf '%s\n' "$catalog"/namespaces.{box,json})
   expect "NetworkManager runs the private network" says '^eth1:connected$' on n2 'nmcli --get-values device,state device'
   expect "sudo has Red Hat's path" says '^/sbin:/bin:/usr/sbin:/usr/bin$' on n2 'sudo printenv PATH'
   expect "it prints what to try" test -s "$work/tour"
   while read -r line; do expect "$line" bash -c "$line" </dev/null; done <"$work/tour"
-  expect "the saved file is served" soon says Oslo curl -fsS http://127.0.0.1:8083/doc/cities
+  expect "the saved file is served" soon says Oslo curl -fsS http://192.168.56.13:8080/doc/cities
   expect "the console's link comes with a tunnel" says 'ssh -L' on n2 'sudo usher console'
+  use_tunnels
 
   change_box
   for name in n1 n2 n3; do
@@ -159,7 +194,7 @@ operate() {
   expect "n1 alone founds no second cluster" says 'cannot join while others are stopped' vagrant up n1
   expect "it joins when the others are back" vagrant up
   one_cluster
-  expect "the saved file has outlasted every machine" soon says Oslo curl -fsS http://127.0.0.1:8081/doc/cities
+  expect "the saved file has outlasted every machine" soon says Oslo curl -fsS http://192.168.56.11:8080/doc/cities
 }
 
 cleanup() {
@@ -183,16 +218,16 @@ main() {
 [ "$1" != "${FAILING:-}" ] || exit 1
 [ "$1" != build ] || cp "$work/usher" "$5"
 GO
-  # Vagrant downloads with curl. This one records the URL, and connects to nothing but loopback.
+  # Vagrant downloads with curl. This one records the URL, and connects to nothing but loopback and the machines.
   cat >"$work/bin/curl" <<CURL
 #!/bin/sh
 for url; do :; done
-case \$url in http://127.0.0.1:808?/*) ;; *) echo "\$url" >>"$work/urls" ;; esac
-case \$url in http://127.0.0.1:*) exec $(command -v curl) "\$@" ;; *) exit 6 ;; esac
+case \$url in http://192.168.56.1?:*) ;; *) echo "\$url" >>"$work/urls" ;; esac
+case \$url in http://127.0.0.1:* | http://192.168.56.1?:*) exec $(command -v curl) "\$@" ;; *) exit 6 ;; esac
 CURL
   chmod +x "$work"/bin/*
   export work cgroup USHER_TEST_SCRIPT=$self PATH=$work/bin:$PATH VAGRANT_HOME=$work/home
-  export VAGRANT_DEFAULT_PROVIDER=namespaces VAGRANT_CHECKPOINT_DISABLE=1 VAGRANT_NO_PLUGINS=1 no_proxy=127.0.0.1
+  export VAGRANT_DEFAULT_PROVIDER=namespaces VAGRANT_CHECKPOINT_DISABLE=1 VAGRANT_NO_PLUGINS=1 no_proxy=127.0.0.1,192.168.56.11,192.168.56.12,192.168.56.13
   unshare --net "$self" --operate
 }
 

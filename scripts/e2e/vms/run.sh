@@ -148,7 +148,6 @@ cut_power() {
   # Unlike virsh destroy, one kill stops all machines at the same moment. They lose their page caches.
   expect "all machines lose power" xargs kill -KILL < <(awk 1 /run/libvirt/qemu/*_n[123].pid)
   wait "${writers[@]}" || true
-  # The provider forwards the doors' ports with ssh, and ends those processes only when it halts a machine.
   expect "vagrant halt" vagrant halt -f
   expect "vagrant up" vagrant up
   whole_cluster
@@ -186,7 +185,7 @@ main() {
   work=$(mktemp -d)
   trap 'rm -rf --one-file-system "$work"' EXIT
   export work VAGRANT_HOME=$work/home VAGRANT_DOTFILE_PATH=$work/state
-  export VAGRANT_DEFAULT_PROVIDER=libvirt VAGRANT_CHECKPOINT_DISABLE=1 LIBVIRT_DEFAULT_URI=qemu:///system no_proxy=127.0.0.1
+  export VAGRANT_DEFAULT_PROVIDER=libvirt VAGRANT_CHECKPOINT_DISABLE=1 LIBVIRT_DEFAULT_URI=qemu:///system no_proxy=127.0.0.1,192.168.56.11,192.168.56.12,192.168.56.13
   export USHER_BOX='' USHER_BOX_URL=$catalog/libvirt.json
   step 'the box'
   make_box

@@ -507,3 +507,31 @@ func TestSecondUsersPasswordInAnotherTabDoesNotOpenTheFirstUsersAccount(t *testi
 		}
 	})
 }
+
+func TestFormComplainsAboutItsCookieOnlyIfOneWasLost(t *testing.T) {
+	passwordBubble(t, func(s *signInCluster, _ *fakeAccounts) {
+		b, door := s.browser(), s.nodes[0]
+		complains := func(redirect answer) bool {
+			a := b.get(door, strings.TrimPrefix(redirect.header.Get("Location"), signInURL), "Accept", "text/html")
+			if a.status != http.StatusOK {
+				t.Fatalf("the form = %d %s, want 200", a.status, a.body)
+			}
+			return strings.Contains(a.body, "expired")
+		}
+
+		b.host = "10.0.0.1:8080"
+		form := s.formAt(b, door, "/doc/1")
+		b.host = ""
+		clear(b.cookies) // They belong to the other host.
+		if complains(b.get(door, form, "Accept", "text/html")) {
+			t.Error("a first visit to a node's address is told that the page has expired")
+		}
+
+		b.host = "backend.internal" // A proxy changes the Host header, so the browser keeps its cookies.
+		form = s.formAt(b, door, "/doc/1")
+		clear(b.cookies)
+		if !complains(b.send(door, form, "ada", "ada's secret", "Sec-Fetch-Site", "same-origin")) {
+			t.Error("a password that came too late is asked for again without a reason")
+		}
+	})
+}

@@ -22,8 +22,16 @@ func (x *flow) signInAt(path string, tries byte, known bool) *page.Problem {
 	case x.Directory == nil, !x.svc.cfg.Sealer.Ready():
 		return page.NotReady
 	}
-	if host := hostname.Normalize(x.Host); s.IsSecondary(host) {
+
+	host := hostname.Normalize(x.Host)
+	if s.IsSecondary(host) {
 		return x.redirectToSignInHost(host, path, tries, known)
+	}
+
+	// The form will not get a cookie that is set at another name, such as a node's address. It then begins again, which is no failed
+	// attempt. A redirect to the form's host would be simpler, but would never end behind a proxy that changes the Host header.
+	if s.Accounts != nil && host != s.Host() {
+		tries--
 	}
 	return x.beginLogin(path, tries, known)
 }

@@ -96,6 +96,11 @@ func (x *flow) replaceForm(st *loginState) {
 		st.tries--
 	}
 
+	// A password has been lost, so the next form must say why, even if this one was not counted; see signInAt.
+	if isSubmitted {
+		st.tries = max(st.tries, 1)
+	}
+
 	// Another tab has signed in. On a shared computer, that may have been someone else, under whose name this user must not work.
 	if k, _ := x.Current(); k != nil && isSubmitted {
 		form, ok := x.ReadForm(maxForm)

@@ -166,15 +166,15 @@ func (a *Agent) openClusterPort(ctx context.Context, dir *pki.Dir, addresses *ad
 		return config.Permanent(config.ListenError("cluster port", cfg.Cluster.Bind, "--bind", err))
 	}
 	a.teardown.push("cluster port", a.port.Close)
-	if a.advertise, err = a.chooseAdvertised(addresses); err != nil {
-		return config.Permanent(err)
-	}
-	member.WarnIfLockedOut(n, a.advertise, extra)
-	a.nodes = &member.Dialer{Node: n, Network: o.Network, Port: a.port, Advertise: a.advertise, Join: cfg.Cluster.Join}
 	joinedAt, others, err := dir.Contacts()
 	if err != nil { // Most nodes never need them.
 		n.Log.Warn().Err(err).Msg("cannot read the addresses that were saved when this node joined")
 	}
+	if a.advertise, err = a.chooseAdvertised(addresses, joinedAt); err != nil {
+		return config.Permanent(err)
+	}
+	member.WarnIfLockedOut(n, a.advertise, extra)
+	a.nodes = &member.Dialer{Node: n, Network: o.Network, Port: a.port, Advertise: a.advertise, Join: cfg.Cluster.Join}
 	// The cached state may still be set aside as rolled back. If this node's copy has run elsewhere, the others then dial only that.
 	a.nodes.Saved = a.nodes.Contacts()
 	// The others already dial the address of the join. If that is wrong, gossip from this node would only hide that it has failed.
@@ -330,14 +330,16 @@ func (w *addressWaiter) retry(step func(last bool) error) error {
 	}
 }
 
-// chooseAdvertised returns the address to advertise, which is the one in the node table if the machine still has it.
-func (a *Agent) chooseAdvertised(w *addressWaiter) (addr string, err error) {
-	var prev config.Previous
-	if row := a.node.View().Node(a.node.Self); row != nil {
+// chooseAdvertised returns the address to advertise, which is the one in the node table if the machine still has it. Until the
+// node has that table, it is joinedAt.
+func (a *Agent) chooseAdvertised(w *addressWaiter, joinedAt string) (addr string, err error) {
+	prev := config.PreviousAt(joinedAt)
+	row := a.node.View().Node(a.node.Self)
+	if row != nil {
 		prev = config.PreviousAt(row.Addr)
 	}
 	err = w.retry(func(last bool) error {
-		prev.GivenUp = last
+		prev.GivenUp = last || row == nil // The address of the join may have been a mistake, so it is not worth a wait.
 		addr, err = a.cfg.AdvertisedAddrAfter(prev, a.port.Addr().String(), a.opts.Interfaces)
 		return err
 	})

@@ -78,11 +78,11 @@ func runAgent(t *testing.T, f *fixture) <-chan int {
 	return code
 }
 
-func TestSIGHUPStopsAnAgentOnATerminalAndReloadsOthers(t *testing.T) {
+func TestSIGHUPStopsAnAgentThatLogsToATerminalAndReloadsOthers(t *testing.T) {
 	for _, terminal := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)
-			f.Terminal.Err = terminal
+			f.Terminal.In, f.Terminal.Out, f.Terminal.Err = true, true, terminal
 			code := runAgent(t, f)
 			for range 3 { // logrotate sends SIGHUP every night
 				f.Signal <- syscall.SIGHUP

@@ -4,9 +4,11 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
@@ -136,4 +138,19 @@ func TestDevAgentsJoinReplaceEachOtherAndCleanUp(t *testing.T) {
 	if _, err := os.Stat(realDir); err == nil {
 		t.Error("an agent created USHER_DATA_DIR, want it untouched")
 	}
+}
+
+func TestSIGHUPRemovesADevAgentThatLogsToAFile(t *testing.T) {
+	testtier.E2E(t, "runs an agent as a process")
+	if signal.Ignored(syscall.SIGHUP) { // The agent would inherit that from nohup, but it does not inherit a handler.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+		defer signal.Ignore(syscall.SIGHUP)
+	}
+	k := newDemoProcess(t)
+	d := k.startDev(t)
+	d.shows("is ready")
+
+	testkit.OK(t, d.cmd.Process.Signal(syscall.SIGHUP))
+	testkit.OK(t, d.cmd.Wait())
+	k.nothingLeft(t)
 }

@@ -13,12 +13,14 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin/doctor"
+	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/cmd/usher/internal/machine"
+	"github.com/ushercluster/usher/transport/memnet"
 )
 
 // fakeExaminer returns fixed diagnostic results.
@@ -186,5 +188,28 @@ func TestDoctorChecksAStoppedAgentWhoseAPIListensOnAllInterfaces(t *testing.T) {
 	_, out, stderr := f.Do("doctor")
 	if e.lastRead.API.Listen != f.Vars["USHER_API"] || !strings.Contains(out, "https://127.0.0.1:") {
 		t.Errorf("doctor printed %q and %q, want the checks for an agent that does not respond on loopback", out, stderr)
+	}
+}
+
+func TestDoctorTellsAnUnfinishedJoinFromALostCertificate(t *testing.T) {
+	for files, isJoining := range map[string]bool{"join.pending": true, "join.pending raft": false, "ca.pem": false} {
+		cfg := config.Config{DataDir: t.TempDir()}
+		testkit.OK(t, os.Chmod(cfg.DataDir, 0o700))
+		for name := range strings.FieldsSeq(files) {
+			testkit.OK(t, os.WriteFile(filepath.Join(cfg.DataDir, name), nil, 0o600))
+		}
+
+		f := newFixture(t)
+		f.host.Examiner = &fakeExaminer{facts: examiner.Offline(t.Context(), cfg, examiner.Options{Network: memnet.New().Host("n1", "10.0.0.1")})}
+		f.Vars["USHER_API"] = refusingAddress(t)
+		_, out, _ := f.Do("doctor")
+
+		if isJoining && strings.Contains(out, "single-node cluster") {
+			t.Error("doctor calls a joining machine a cluster")
+		}
+		advisesRepair := strings.Contains(out, "restore the file") || strings.Contains(out, "no agent responds")
+		if strings.Contains(out, "has begun to join") != isJoining || advisesRepair == isJoining {
+			t.Errorf("doctor with %s printed:\n%s\nwant an unfinished join instead of a repair: %t", files, out, isJoining)
+		}
 	}
 }

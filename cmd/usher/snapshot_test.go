@@ -337,3 +337,12 @@ func TestDirectoryInPlaceOfASnapshotListsTheNewestFirst(t *testing.T) {
 		t.Errorf("snapshot inspect DIR: exit %d, %s; want a failure with %s", code, stderr, want)
 	}
 }
+
+func TestSnapshotSaveWithoutAQuorumOffersTheStaleState(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	server.on("GET /v1/snapshot", refused(503, api.CodeNoQuorum, "no quorum", "bring a majority back"))
+	got := runCommand(t, f, server, "snapshot", "save", filepath.Join(t.TempDir(), "s"))
+	if !strings.Contains(got, "exit 3") || !strings.Contains(got, "add --stale") {
+		t.Errorf("snapshot save:\n%s\nwant exit 3 and a mention of --stale", got)
+	}
+}

@@ -129,6 +129,7 @@ func TestStartThatCannotWorkChangesNothing(t *testing.T) {
 		{"init --start --domain corp.internal --data-dir /other", "", "", nil, command.ExitUsage, "--host admin.corp.internal"},
 		{"service start", "", "", nil, command.ExitPermanent, "there is no node"},
 		{"init --apps", "", "", &setup.Membership{}, command.ExitPermanent, "sudo usher service start --apps"},
+		{"join --start 10.0.0.1", "", "", &setup.Membership{OwnAddress: true, Removed: true}, command.ExitPermanent, "usher leave --purge"},
 		{"join 10.0.0.1", "", "", &setup.Membership{ForeignToken: true}, command.ExitPermanent, "usher leave --purge"},
 		{"join --apps 10.0.0.1", "", "", &setup.Membership{ForeignAddress: true}, command.ExitPermanent, "10.0.0.1 belongs to another"},
 		{"agent --join 10.0.0.1", "", "", &setup.Membership{ForeignToken: true, ForeignAddress: true}, command.ExitPermanent, "leave --purge"},
@@ -205,4 +206,18 @@ func TestRepeatedJoinNamesTheFlagsThatNeedARestart(t *testing.T) {
 	p.machine.has, p.machine.member = true, setup.Membership{OwnAddress: true}
 	p.agent.on("POST /v1/reload", api.ConfigReload{NeedsRestart: []string{"door.listen"}})
 	p.expect(t, "join --start 10.0.0.1 --door :81", 0, "restart it to apply door.listen")
+}
+
+func TestFailedStartOfARemovedNodeSaysHowToJoinAgain(t *testing.T) {
+	p := newPackaged(t, "")
+	p.broken, p.machine.has, p.machine.member = "start usher", true, setup.Membership{OwnAddress: true, Removed: true}
+	p.expect(t, "service start", command.ExitPermanent, "was removed", "usher leave --purge")
+}
+
+func TestStoppedAgentIsStartedTheWayItIsInstalled(t *testing.T) {
+	for want, f := range map[string]*fixture{"sudo systemctl start usher": newPackaged(t, "").fixture, "usher agent": newFixture(t)} {
+		if next := f.Explain(api.ErrUnreachable).Next; !strings.Contains(next, "start it with "+want) {
+			t.Errorf("the next step is %q, want %s", next, want)
+		}
+	}
 }

@@ -19,6 +19,9 @@ func connections(f Facts) []api.Line {
 	if f.Peers == nil {
 		return f.unknown("other nodes")
 	}
+	if len(f.Peers) == 0 && f.Identity != nil && f.Identity.Joining {
+		return one(skipped("other nodes", "the configuration has no join address"))
+	}
 	if len(f.Peers) == 0 {
 		return one(ok("other nodes", "none: this is a single-node cluster").As(api.VerdictWarning,
 			"add two voters so that the cluster survives a node failure; they can run with --engine none"))

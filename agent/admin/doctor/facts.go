@@ -89,6 +89,7 @@ type File struct {
 // Identity describes the node's certificate and the CA certificates.
 type Identity struct {
 	Err     error
+	Joining bool // there is no identity, because a join has begun and not finished
 	ID      peer.ID
 	Cluster string // the cluster's UUID
 	Ends    time.Time

@@ -108,6 +108,12 @@ func certificates(f Facts) []api.Line {
 	switch {
 	case i == nil:
 		return append(f.unknown("identity"), f.unknown("certificate authority")...)
+	case i.Joining:
+		return []api.Line{
+			ok("identity", "this machine has begun to join a cluster, but no node has admitted it yet").As(api.VerdictFailed,
+				"the output of usher join or usher agent says why; check the join address, and that its cluster port is reachable from here"),
+			skipped("certificate authority", "this machine is not a node yet"),
+		}
 	case i.Err != nil:
 		return []api.Line{
 			ok("identity", "%s", oneLine(i.Err)).As(api.VerdictFailed, "restore the file from a backup of this directory, or "+joinAgain),

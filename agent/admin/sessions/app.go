@@ -278,7 +278,7 @@ func requestedApp(c *rest.Call, v fsm.View) (api.App, error) {
 		return api.App{Name: name, Deployments: all}, nil
 	}
 	p := rest.NotFound("there is no app %q", excerpt.Of(name, 64))
-	p.Next = "run usher app list to see the names"
+	p.Next = "run usher app list to see the names; for a server that you added with usher application add, use usher application show"
 	return api.App{}, p
 }
 

@@ -92,10 +92,12 @@ func (s *sink) level(level hclog.Level, msg string, args []any) (zerolog.Level, 
 	return zerolog.WarnLevel, before
 }
 
-// isRoutine reports whether a warning of Raft describes a normal step of a node that joins or catches up.
+// isRoutine reports whether a warning of Raft describes a normal step of a node that joins, catches up or gives up the leadership.
 func isRoutine(msg string) bool {
 	switch msg {
 	case "appendEntries rejected, sending older logs": // The leader looks for the end of the follower's log.
+		return true
+	case "peer has newer term, stopping replication": // Another node has been elected, as in a planned move.
 		return true
 	case "found temporary snapshot": // The snapshot is being written.
 		return true

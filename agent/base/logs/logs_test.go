@@ -62,6 +62,8 @@ func TestRaftNetworkErrorsAndRepeatedWarningsGetALowerLogLevel(t *testing.T) {
 		{"what the peer sent is nonsense", func(l hclog.Logger) { l.Error("a", "error", decodeError{io.ErrShortBuffer}) }, []string{"error a"}},
 		{"warning", func(l hclog.Logger) { l.Warn("a"); l.Warn("b"); l.Warn("a") }, []string{"warn a", "warn b", "debug a"}},
 		{"routine", func(l hclog.Logger) { l.Warn("found temporary snapshot") }, []string{"debug found temporary snapshot"}},
+		{"another leader", func(l hclog.Logger) { l.Error("peer has newer term, stopping replication") },
+			[]string{"debug peer has newer term, stopping replication"}},
 		{"closed here", func(l hclog.Logger) { l.Error("a", "error", net.ErrClosed); l.Error("b", "error", errQuiet) },
 			[]string{"debug a", "debug b"}},
 	} {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -31,6 +32,8 @@ type JoinOptions struct {
 	Version  string
 	Log      zerolog.Logger
 	Progress func(line string)
+
+	Interfaces func() ([]config.Interface, error) // nil means the machine's
 }
 
 // HasIdentity reports whether the data directory belongs to a node already.
@@ -55,6 +58,7 @@ type Membership struct {
 	ForeignToken   bool   // the node does not trust the token's CA
 	OwnAddress     bool   // a join address is in the node's cluster
 	ForeignAddress bool   // a join address is in another cluster, and none is in the node's
+	Removed        bool   // the node's cluster has removed it
 }
 
 // compareTimeout limits how long unreachable join addresses delay the start of a node.
@@ -86,6 +90,7 @@ func Compare(ctx context.Context, cfg config.Config, o JoinOptions, askAlways bo
 	for _, addr := range cfg.Cluster.Join {
 		if at := pki.ClusterAt(ctx, o.dial, addr); at != "" && !m.OwnAddress {
 			m.OwnAddress, m.ForeignAddress = at == m.ClusterID, at != m.ClusterID
+			m.Removed = m.OwnAddress && pki.RemovedAt(ctx, o.dial, addr, node, o.Now())
 		}
 	}
 	return m
@@ -118,7 +123,7 @@ func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer
 		return pki.JoinAnswer{}, config.Permanent(config.ListenError("cluster port", cfg.Cluster.Bind, "--bind", err))
 	}
 	defer answering.Close()
-	advertise, err := cfg.AdvertisedAddr(answering.Addr())
+	advertise, err := o.chooseAdvertised(ctx, cfg, answering.Addr())
 	if err != nil {
 		return pki.JoinAnswer{}, config.Permanent(err)
 	}
@@ -148,6 +153,41 @@ func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer
 	return answer, dir.Save(node)
 }
 
+// chooseAdvertised returns the address that a joining machine advertises. Of several, it takes the one in a join address's subnet.
+func (o JoinOptions) chooseAdvertised(ctx context.Context, cfg config.Config, bound string) (string, error) {
+	addr, undecided := cfg.AdvertisedAddrAfter(config.Previous{}, bound, o.Interfaces)
+	if undecided == nil || cfg.Cluster.Advertise != "" {
+		return addr, undecided
+	}
+
+	ifaces, _ := o.Interfaces() // undecided has this error
+	near, found := config.AddressNear(o.resolve(ctx, cfg.Cluster.Join), ifaces)
+	if !found {
+		return "", undecided
+	}
+
+	o.Progress(fmt.Sprintf("advertising %s, this machine's only address in the subnet of the join address; --advertise chooses another", near))
+	return config.AdvertiseAddr(near.String(), bound, ifaces, config.Previous{})
+}
+
+// resolve returns the IP addresses of the contacts. It omits names that cannot be resolved now.
+func (o JoinOptions) resolve(ctx context.Context, contacts []string) (out []netip.Addr) {
+	for _, contact := range contacts {
+		host, _, _ := net.SplitHostPort(transport.WithPort(contact))
+		texts := []string{host}
+		if net.ParseIP(host) == nil {
+			texts, _ = o.Network.LookupHost(ctx, host)
+		}
+
+		for _, text := range texts {
+			if ip, err := netip.ParseAddr(text); err == nil {
+				out = append(out, ip.Unmap())
+			}
+		}
+	}
+	return out
+}
+
 func (o JoinOptions) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return o.Network.DialContext(ctx, "tcp", addr)
 }
@@ -158,6 +198,9 @@ func (o JoinOptions) withDefaults() JoinOptions {
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.Interfaces == nil {
+		o.Interfaces = config.Interfaces
 	}
 	if o.Progress == nil {
 		o.Progress = func(string) {}

@@ -276,6 +276,17 @@ func (c Config) AdvertisedAddrAfter(prev Previous, bound string, list func() ([]
 	return addr, err
 }
 
+// AddressNear returns the only address of ifaces whose subnet contains one of peers. It reports false if there is none, or several.
+func AddressNear(peers []netip.Addr, ifaces []Interface) (netip.Addr, bool) {
+	near := slices.DeleteFunc(advertiseSpec{}.candidates(ifaces), func(c candidate) bool {
+		return !slices.ContainsFunc(peers, c.subnet.Contains)
+	})
+	if len(near) != 1 {
+		return netip.Addr{}, false
+	}
+	return near[0].addr, true
+}
+
 // DoorAddr returns the address at which other machines reach a node's door. If the door listens on all interfaces, it uses the host
 // of the advertised address.
 func DoorAddr(advertise, listen string) string {

@@ -297,6 +297,26 @@ func ClusterAt(ctx context.Context, dial func(ctx context.Context, addr string) 
 	return cluster
 }
 
+// RemovedAt reports whether a member of n's cluster responds at addr, and says that n was removed.
+func RemovedAt(ctx context.Context, dial func(ctx context.Context, addr string) (net.Conn, error), addr string, n Node, now time.Time) bool {
+	conn, err := dialServer(ctx, dial, transport.WithPort(addr), func(cs tls.ConnectionState) (err error) {
+		err = ErrOtherCluster
+		for _, root := range n.Roots {
+			if _, err = verifyServer(cs, sha256.Sum256(root.Raw), now); err == nil {
+				break
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+
+	removed, _ := AskRemoved(ctx, conn, n.Identity.ID) // Without a response, the agent finds out when it starts.
+	return removed
+}
+
 // explainHandshake distinguishes a port that is not a cluster port from a network error.
 func explainHandshake(err error) error {
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)

@@ -12,7 +12,7 @@
 #              that, two applications fail, an agent stops, and a node boots without its backup disk
 #   intranet   docs/start/intranet.md, without a CA, and with a fourth machine as the laptop
 #   team       both starting guides in turn with one private root, and then every grant in the guides
-#   readme     README.md
+#   readme     README.md, and then the move of its cluster to the service
 #   tour       docs/start/tour.md; on its own, it needs no package, machines or Chromium
 #
 # A command runs in a terminal on n1, or where its comment says. The test does only what a reader must: it answers the questions,
@@ -641,6 +641,15 @@ readme() {
     expect "n$n has the binary" guest "$n" sh -ec 'useradd -m ada; dpkg-deb -x /root/usher_*.deb /opt; cp /opt/usr/bin/usher /usr/bin'
   done
   run_blocks run_as_ada < <(sed -n '/^## Your own cluster/,$p' README.md)
+  run_command 'curl http://wiki.example.com:8080/ # on your own computer'
+
+  for n in 1 2 3; do
+    expect "ada may install on n$n" guest "$n" sh -ec 'cp /root/usher_*.deb /home/ada; echo "ada ALL=NOPASSWD: ALL" >/etc/sudoers.d/ada'
+    on=$n follow reference/install 'From a shell to the service'
+    on=$n run_command 'sudo usher status' 'voters 3 of 3 reachable'
+  done
+  reboot_machine 1
+  run_command 'sudo usher status' 'voters 3 of 3 reachable'
   run_command 'curl http://wiki.example.com:8080/ # on your own computer'
 }
 

@@ -63,6 +63,7 @@ func Offline(ctx context.Context, cfg config.Config, o Options) doctor.Facts {
 	all.Go(func() { f.Ports = freePorts(local, o.Network, cfg) })
 	node, err := readIdentity(cfg.DataDir)
 	f.Identity = identityFacts(node, err)
+	f.Identity.Joining = errors.Is(err, pki.ErrNoIdentity) && isJoining(cfg.DataDir)
 	f.Address = addressFacts(cfg.AdvertisedAddrAfter(previousAddress(cfg, node), cfg.Cluster.Bind, config.Interfaces))
 	others := cachedPeers(cfg, node, f.Address.Addr)
 	f.Peers = make([]doctor.Peer, len(others))
@@ -94,6 +95,13 @@ func readIdentity(dataDir string) (pki.Node, error) {
 		return pki.Node{}, err
 	}
 	return dir.Load()
+}
+
+// isJoining reports whether a directory without an identity holds an unfinished join, and not a node that has lost its certificate.
+func isJoining(dataDir string) bool {
+	_, noJoin := os.Stat(filepath.Join(dataDir, datadir.Pending))
+	_, noLog := os.Stat(filepath.Join(dataDir, datadir.Raft))
+	return noJoin == nil && noLog != nil
 }
 
 func identityFacts(n pki.Node, err error) *doctor.Identity {

@@ -44,13 +44,13 @@ func remove(c *command.Call) error {
 	missing := err != nil
 	switch err := removeSettings(c, name, a); {
 	case command.IsCode(err, api.CodeDenied) && missing:
-		return command.Failed("any secrets of this name that you may delete are deleted; usher app list shows the apps", "there is no app %s", name)
+		return command.Failed("any secrets of this name that you may delete are deleted; "+listApps, "there is no app %s", name)
 	case command.IsCode(err, api.CodeDenied):
 		warn(c, "only an administrator can delete the app's own host, and during an upgrade its secrets, so a later app of this name would get them")
 	case err != nil:
 		return fmt.Errorf("app %s is removed, but not its secrets or its own host: %w", name, err)
 	case missing:
-		return command.Failed("any secrets and own host of this name are deleted; usher app list shows the apps", "there is no app %s", name)
+		return command.Failed("any secrets and own host of this name are deleted; "+listApps, "there is no app %s", name)
 	}
 	return c.Print(done, func(o *output.Printer) {
 		if a.Refresh != nil {
@@ -87,3 +87,5 @@ func announceStop(c *command.Call, a api.App) {
 		c.AnnounceEnding(api.SessionFilter{Document: a.Document}, true) // A session's pages may also belong to other apps.
 	}
 }
+
+const listApps = "usher app list shows the apps, and usher application list the applications"

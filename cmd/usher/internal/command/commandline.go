@@ -304,6 +304,9 @@ func meantCommands(word string, path, commands []*cli.Command) (meant []string) 
 	if equivalent, ok := equivalents[word]; ok && len(path) == 0 {
 		meant = append(meant, equivalent)
 	}
+	if FullName(path) == "usher app" && (word == "add" || word == "set") { // app is not short for application
+		meant = append(meant, "usher application "+word, "usher app deploy")
+	}
 	if findCommand(commands, "revoke") != nil && (word == "remove" || synonyms[word] == "remove") {
 		meant = append(meant, FullName(path)+" revoke")
 	}

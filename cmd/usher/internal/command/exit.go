@@ -106,8 +106,13 @@ func (p *Program) Explain(err error) *Failure {
 			return NewFailure(ExitUnreachable, err,
 				"is that agent running? to use the development agent "+name+" instead, set USHER_ADDRESS to "+p.DevDir.Address(name))
 		}
+		start := "usher agent"
+		if p.InstalledConfig() != "" {
+			shell := hint.For(p.Facts.Windows)
+			start = shell.Sudo + shell.Start
+		}
 		return NewFailure(ExitUnreachable, err,
-			"is the agent running? start it with usher agent, or connect to another one with --address or usher login")
+			"is the agent running? start it with "+start+", or connect to another one with --address or usher login")
 	case errors.Is(err, context.Canceled):
 		return NewFailure(ExitFailed, errors.New("interrupted"), "")
 	}

@@ -319,19 +319,27 @@ type Daemon struct {
 }
 
 // BecomeDaemon returns the program that a long-running command should use from now on. Its output is queued, so that a reader that
-// stalls or exits cannot block it. Without a terminal, SIGHUP requests a reload, so it goes to Hangups instead of Signals. The
-// queues are flushed when the command returns.
+// stalls or exits cannot block it. Unless standard error is a terminal, SIGHUP requests a reload, so it goes to Hangups
+// instead of Signals. The queues are flushed when the command returns.
 func (p *Program) BecomeDaemon() *Daemon {
+	d := p.BecomeDisposableDaemon()
+
+	// Only the log's destination matters: a shell leaves the other streams on its terminal, even for a job that should outlive it.
+	if !p.Terminal.Err {
+		// Under nohup the signal is ignored, and programs started by tasks would inherit that. A handler is not inherited.
+		p.Survive(syscall.SIGHUP)
+		d.Signals = divertHangups(p.Signals, d.Hangups, d.ended)
+	}
+	return d
+}
+
+// BecomeDisposableDaemon is BecomeDaemon for a command that SIGHUP stops wherever its log goes.
+func (p *Program) BecomeDisposableDaemon() *Daemon {
 	d := &Daemon{Program: *p, Hangups: make(chan struct{}, 1), ended: make(chan struct{})}
 	p.daemon = d
 	p.Survive(syscall.SIGPIPE)
 	d.out, d.err = logs.NewQueue(p.Stdout, &d.Drops), logs.NewQueue(p.Stderr, &d.Drops)
 	d.Stdout, d.Stderr = d.out, d.err
-	if t := p.Terminal; !t.In && !t.Out && !t.Err {
-		// Under nohup the signal is ignored, and programs started by tasks would inherit that. A handler is not inherited.
-		p.Survive(syscall.SIGHUP)
-		d.Signals = divertHangups(p.Signals, d.Hangups, d.ended)
-	}
 	return d
 }
 

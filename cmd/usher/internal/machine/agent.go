@@ -32,7 +32,7 @@ func (h *Host) agentCommand() *cli.Command {
 			"the environment overrides the file. If the machine is not a node yet, use --join to join a cluster. SIGTERM and " +
 			"SIGINT stop the agent after open requests have finished, and SIGTERM also moves the apps with data to other nodes; " +
 			"a second signal stops it immediately. SIGHUP reloads the " +
-			"configuration, as usher node reload does, but stops an agent that runs in a terminal. " +
+			"configuration, as usher node reload does, but stops the agent with --dev, or if standard error is a terminal. " +
 			"With --dev, the agent needs no setup. It uses a temporary directory, free ports on loopback and the built-in engine, and " +
 			"forms a cluster only with this user's other development agents. Ctrl-C removes it and its data.",
 		Flags: slices.Concat(

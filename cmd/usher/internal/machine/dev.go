@@ -21,7 +21,7 @@ func (h *Host) devRun(c *cli.Context) error {
 	if err := command.Exactly(0).Check(c); err != nil {
 		return err
 	}
-	d := h.BecomeDaemon()
+	d := h.BecomeDisposableDaemon()
 	ctx, cancel := d.UntilSignal(c.Context)
 	dev, err := demo.OpenDevAgent(ctx, &d.Program, c)
 	cancel()

@@ -179,6 +179,11 @@ func (h *Host) examineOffline(ctx context.Context, cfg config.Config, tried stri
 	if f.Dir != nil {
 		holder = f.Dir.Holder
 	}
-	out.Checks = append(out.Checks, doctor.JudgeAgent("", tried, holder), doctor.JudgeUnit(unit, false))
+
+	// A join holds the directory's lock, and no agent responds until it is done, so advice to start or restart one would mislead.
+	isJoining := f.Identity != nil && f.Identity.Joining
+	if !isJoining {
+		out.Checks = append(out.Checks, doctor.JudgeAgent("", tried, holder), doctor.JudgeUnit(unit, false))
+	}
 	out.Checks = append(out.Checks, doctor.Judge(f)...)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/cluster/setup"
@@ -121,6 +122,8 @@ func (h *Host) joinAgain(c *cli.Context, cfg config.Config) (pki.JoinAnswer, err
 		return pki.JoinAnswer{}, ctx.Err()
 	case m.ForeignAddress || m.ForeignToken && !m.OwnAddress:
 		return pki.JoinAnswer{}, otherClusterError(cfg, m)
+	case m.Removed:
+		return pki.JoinAnswer{}, agent.ErrRemoved
 	case !c.Bool("start") && !c.Bool("apps"):
 		return pki.JoinAnswer{}, command.Permanent("start it with "+h.startCommand(c)+", or choose another directory with --data-dir",
 			"there is already a node in %s", cfg.DataDir)

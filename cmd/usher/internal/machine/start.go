@@ -14,6 +14,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent"
+	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/base/ipc"
@@ -64,7 +66,8 @@ func (h *Host) serviceStart(c *cli.Context) error {
 	if has, err := h.Node.HasIdentity(cfg.DataDir); err != nil {
 		return err
 	} else if !has {
-		return command.Permanent("create a cluster with usher init --start, or join one with usher join --start HOST",
+		return command.Permanent("create a cluster with usher init --start, or join one with usher join --start HOST; "+
+			"to keep a node that you started by hand, see docs/reference/install.md#from-a-shell-to-the-service",
 			"there is no node in %s", cfg.DataDir)
 	}
 	if !h.isService(c) {
@@ -172,6 +175,10 @@ func (s *starter) run(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
+	if s.wasRemoved(ctx) { // The agent has said so only in its log, and another start would fail too.
+		return agent.ErrRemoved
+	}
+
 	shell, flag := hint.For(s.Facts.Windows), ""
 	log := shell.LogTail
 	if s.withApps {
@@ -182,6 +189,16 @@ func (s *starter) run(ctx context.Context) error {
 		next += "; to set up the domain, then " + s.domain.commands()
 	}
 	return command.Failed(next, "this machine is a node, but its start failed: %w", err)
+}
+
+// wasRemoved asks the nodes that this one remembers whether they have removed it.
+func (s *starter) wasRemoved(ctx context.Context) bool {
+	cfg := s.cfg
+	cached, _ := examiner.Remembered(cfg) // Without the cache, only the join addresses are asked.
+	for _, n := range cached.Nodes {
+		cfg.Cluster.Join = append(cfg.Cluster.Join, n.Addr)
+	}
+	return s.Node.Compare(ctx, cfg, "", true).Removed
 }
 
 func (s *starter) startUnits(ctx context.Context, g *command.Progress) error {

@@ -219,6 +219,9 @@ func download(c *command.Call, f *os.File) error {
 		g.Show("%s", output.Bytes(uint64(n)))
 	}}, opts...)
 	g.Done()
+	if err != nil && c.Explain(err).Code == command.ExitNoQuorum {
+		return command.NewFailure(command.ExitNoQuorum, err, "add --stale to save this node's state, which may lack the latest changes")
+	}
 	if err != nil {
 		return err
 	}

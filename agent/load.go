@@ -25,7 +25,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-const loadEvery = time.Second
+const (
+	loadEvery        = time.Second
+	returnCheckEvery = 50 * time.Millisecond // only while a node is unreachable
+)
 
 // loadReporter publishes this node's load to the other nodes.
 type loadReporter struct {
@@ -49,7 +52,7 @@ type loadReporter struct {
 	last    atomic.Pointer[peer.Load]
 }
 
-// run publishes a report every second, and immediately when an engine's health changes.
+// run publishes a report every second, and immediately when an engine's health changes or an unreachable node returns.
 func (r *loadReporter) run(ctx context.Context) error {
 	t := time.NewTicker(loadEvery)
 	defer t.Stop()
@@ -61,11 +64,32 @@ func (r *loadReporter) run(ctx context.Context) error {
 		l := r.report(seq, m)
 		r.last.Store(&l)
 		r.gossip.Report(l)
-		select {
-		case <-t.C:
-		case <-r.changed:
-		case <-ctx.Done():
+		if !r.awaitNext(ctx, t.C, len(l.Unreachable)) {
 			return nil
+		}
+	}
+}
+
+// awaitNext waits until the next report is due, given the number of unreachable nodes in the last. It returns false if ctx ends.
+func (r *loadReporter) awaitNext(ctx context.Context, tick <-chan time.Time, unreachable int) bool {
+	for {
+		// No node lists a returning one as alive while the report names it.
+		var check <-chan time.Time
+		if unreachable > 0 {
+			check = time.After(returnCheckEvery)
+		}
+
+		select {
+		case <-tick:
+			return true
+		case <-r.changed:
+			return true
+		case <-ctx.Done():
+			return false
+		case <-check:
+			if len(r.unreachable()) < unreachable {
+				return true
+			}
 		}
 	}
 }

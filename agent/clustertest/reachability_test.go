@@ -259,3 +259,32 @@ func TestStoppingDoorIsReportedAsStoppingDespiteExpiredCertificate(t *testing.T)
 		c.Node(2).Stop()
 	})
 }
+
+// The central node reports a dead node as unreachable. It must take that back at once, wherever in its second the node returns.
+func TestReturningNodeIsListedAsAliveWithoutWaitingForTheNextReport(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3)
+		central := c.WaitCentral()
+		others := slices.DeleteFunc(c.Up(), func(n *Node) bool { return n == central })
+		follower, returning := others[0], others[1]
+
+		for round := range 5 {
+			returning.Stop()
+			time.Sleep(10*time.Second + time.Duration(round)*200*time.Millisecond)
+			returning.Start()
+
+			began := time.Now()
+			for _, limit := range []struct {
+				at    *Node
+				after time.Duration
+			}{{central, 300 * time.Millisecond}, {follower, 900 * time.Millisecond}} {
+				time.Sleep(time.Until(began.Add(limit.after)))
+				if alive := statusAt(t, limit.at).Counts.NodesAlive; alive != 3 {
+					t.Errorf("round %d: after %v, %s sees %d nodes, want 3", round, limit.after, limit.at.Name, alive)
+				}
+			}
+			returning.WaitReady()
+		}
+	})
+}

@@ -167,8 +167,11 @@ func (r *reports) keep(newest storedReport) {
 	if newest.isUrgent(old.report) && (serves || !isNewcomer) {
 		signal(r.urgent)
 		signal(r.forwardNow)
-		if newest.ID == r.self && r.onRing.Load() {
-			r.nextSend = time.Time{} // on the ring, our own urgent report does not wait for the budget
+
+		// Our own urgent report does not wait for the budget on the ring, or if it says that a node has returned.
+		hasReturned := len(newest.Load.Unreachable) < len(old.Load.Unreachable)
+		if newest.ID == r.self && (r.onRing.Load() || hasReturned) {
+			r.nextSend = time.Time{}
 		}
 	}
 

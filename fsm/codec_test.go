@@ -76,7 +76,7 @@ func samples() []Command {
 		&ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: "n", Engine: "e"},
 		&StartOccurrence{OccurrenceID: id, Fence: 1, Node: "n"},
 		&RenewOccurrence{OccurrenceID: id, Fence: 1, Node: "n"},
-		&FinishOccurrence{id, 1, "n", true, true, 2, time.Second, "e", "o", false},
+		&FinishOccurrence{id, 1, "n", true, true, 2, time.Second, "e", "o", false, false},
 		&LoseOccurrence{OccurrenceID: id, Fence: 1, Reason: "r"},
 		&SkipOccurrence{OccurrenceID: id, State: OccurrenceMissed, Reason: "r"},
 		&PutRule{Rule: Rule{Meta{1, 2}, "n", "App_*", "true", 3, "c", "b", 4, RuleRun}, If: 1},
@@ -163,6 +163,9 @@ func samples() []Command {
 		&RemoveAppGrants{App: "a", Grants: []string{"g"}},
 		&EndConsoleSignIn{Node: "n", Actor: "a", Began: 1},
 		&CloseSession{Session: "s", User: "u"},
+		&EndInterruptions{Node: "n", Library: 1, Seen: 2},
+		&AbandonWork{ID: "n", If: 1, Reason: "r"},
+		&MarkHome{HomeRequest{"n", 1, "d", 2}, true},
 		&CreateUserToken{
 			UserToken{
 				ID: "i", Hash: []byte{1}, User: "u", Groups: []string{"g"}, Application: "a",

@@ -162,6 +162,10 @@ const (
 	KindRemoveAppGrants  Kind = 190
 	KindEndConsoleSignIn Kind = 191
 	KindCloseSession     Kind = 192
+
+	KindEndInterruptions Kind = 200
+	KindAbandonWork      Kind = 201
+	KindMarkHome         Kind = 202
 )
 
 // Proposer specifies who may propose a kind of command.
@@ -320,6 +324,10 @@ func kinds() map[Kind]info {
 		KindRemoveAppGrants:  {"app.remove-grants", LevelLeavers, ByOperator, RoleAuthor, func() Command { return new(RemoveAppGrants) }},
 		KindEndConsoleSignIn: {"console.signed-out", LevelLeavers, ByAgent, "", func() Command { return new(EndConsoleSignIn) }},
 		KindCloseSession:     {"session.close", LevelLeavers, ByOperator, RoleOperator, func() Command { return new(CloseSession) }},
+
+		KindEndInterruptions: {"node.work-settled", LevelInterruptions, ByAgent, "", func() Command { return new(EndInterruptions) }},
+		KindAbandonWork:      {"node.abandon-work", LevelInterruptions, ByOperator, RoleOperator, func() Command { return new(AbandonWork) }},
+		KindMarkHome:         {"home.mark", LevelInterruptions, ByAgent, "", func() Command { return new(MarkHome) }},
 
 		KindReplaceRecoveryKey: {"recovery-key.replace", levelRecoveryKey, ByOperator, RoleAdmin,
 			func() Command { return new(ReplaceRecoveryKey) }},

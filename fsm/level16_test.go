@@ -18,6 +18,7 @@ func TestLevel16CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.rounds("before")
 	r.causes("before", false)
 	r.leavers("before", false)
+	r.interruptions("before", false)
 
 	r.toLevel(16)
 
@@ -26,6 +27,7 @@ func TestLevel16CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.causes("after", true)
 	r.leavers("after", true)
 	r.endings()
+	r.interruptions("after", true)
 	r.laterSettings(16)
 	r.snapshot("end.snapshot.gz")
 	r.keep()

@@ -87,6 +87,8 @@ const (
 	levelOrdered = 16 // a failure is ordered among runs by a revision that snapshots keep
 	LevelCauses  = 16 // alerts and silences record the causes of their warnings
 	LevelLeavers = 16 // rights end with their user, app or console sign-in; users can be disabled; closing a session is audited
+
+	LevelInterruptions = 16 // direct programs and apps wait for a node that has their unpublished work
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

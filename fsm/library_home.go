@@ -3,6 +3,8 @@ package fsm
 import (
 	"slices"
 
+	"github.com/hashicorp/go-msgpack/v2/codec"
+
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -27,6 +29,18 @@ type Home struct {
 	Next     peer.ID // the node to which the sessions are moving, or ""
 	Lost     bool    // Node has been down for so long that any node may claim the home
 	Since    Stamp
+
+	// From feature level 16:
+	Unpublished bool // only Node has the changes in a database's journal, so LoseHomes leaves the home there
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (h *Home) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, h, "Since") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (h *Home) CodecDecodeSelf(d *codec.Decoder) {
+	type plain Home
+	d.MustDecode((*plain)(h))
 }
 
 // IsAt reports whether a node holds the home, which may be nil.
@@ -59,6 +73,16 @@ func (v View) HomesIn(library uint64) []*Home {
 // HomesOn returns a node's homes, including lost ones.
 func (v View) HomesOn(node peer.ID) []*Home {
 	return slices.DeleteFunc(v.Homes(), func(h *Home) bool { return h.Node != node })
+}
+
+// Awaits reports whether a home stays on a node even while that is down. It does not once the node, or its replica, has been removed.
+func (v View) Awaits(h *Home, node peer.ID) bool {
+	return h.Unpublished && h.Node == node && v.Carrier(h.Library, node) != nil
+}
+
+// HomesAwaiting returns the homes for which Awaits is true.
+func (v View) HomesAwaiting(node peer.ID) []*Home {
+	return slices.DeleteFunc(v.Homes(), func(h *Home) bool { return !v.Awaits(h, node) })
 }
 
 // HomeRequest is the part that all of a node's commands about a home share.
@@ -99,7 +123,7 @@ func (c *ClaimHome) apply(t *tx) *Error {
 	case old == nil || old.Fence != c.Fence || old.Node != c.Node && !old.Lost:
 		return c.outdated()
 	case old.Node == c.Node:
-		row.Since = old.Since
+		row.Since, row.Unpublished = old.Since, old.Unpublished
 	default:
 		next := *library
 		all := slices.DeleteFunc(slices.Clone(next.Takeovers), func(o Takeover) bool { return o.Document == old.Document })
@@ -132,6 +156,26 @@ func (c *HandOverHome) apply(t *tx) *Error {
 	return nil
 }
 
+// MarkHome sets Home.Unpublished.
+type MarkHome struct {
+	HomeRequest
+	Unpublished bool
+}
+
+func (*MarkHome) kind() Kind { return KindMarkHome }
+
+func (c *MarkHome) apply(t *tx) *Error {
+	old := viewOf(t.txn).Home(c.Library, c.Document)
+	if !old.IsAt(c.Node) || old.Fence != c.Fence {
+		return c.outdated()
+	}
+
+	row := *old
+	row.Modified, row.Unpublished = t.rev, c.Unpublished
+	t.put(tableHomes, &row)
+	return nil
+}
+
 // ReleaseHome gives up a home whose files are closed and published.
 type ReleaseHome struct{ HomeRequest }
 
@@ -160,16 +204,23 @@ func (*LoseHomes) kind() Kind                       { return KindLoseHomes }
 func (c *LoseHomes) auditSummary() (string, string) { return string(c.Node), "" }
 
 func (c *LoseHomes) apply(t *tx) *Error {
-	homes := slices.DeleteFunc(viewOf(t.txn).HomesIn(c.Library), func(h *Home) bool { return !h.IsAt(c.Node) && h.Next != c.Node })
+	v := viewOf(t.txn)
+	homes := slices.DeleteFunc(v.HomesIn(c.Library), func(h *Home) bool { return !h.IsAt(c.Node) && h.Next != c.Node || v.Awaits(h, c.Node) })
 	if len(homes) == 0 || c.Node == "" {
 		return refuse(CodeState, "the node is not a home")
 	}
 	for _, old := range homes {
-		row := *old
-		if row.Modified, row.Next = t.rev, ""; old.Node == c.Node {
-			row.Lost, row.Fence = true, t.rev
-		}
-		t.put(tableHomes, &row)
+		t.loseHome(old, c.Node)
 	}
 	return nil
+}
+
+// loseHome cancels a home's handover, and marks the home as lost if it is on a node.
+func (t *tx) loseHome(old *Home, node peer.ID) {
+	row := *old
+	row.Modified, row.Next = t.rev, ""
+	if old.Node == node {
+		row.Lost, row.Fence, row.Unpublished = true, t.rev, false
+	}
+	t.put(tableHomes, &row)
 }

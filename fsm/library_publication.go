@@ -167,6 +167,10 @@ func (c *PublishFound) publish(t *tx, open []string) *Error {
 	if l == nil {
 		return refuse(CodeNotFound, "the library was removed")
 	}
+	// A node that was only cut off may have begun this publication before the order.
+	if viewOf(t.txn).IsReleased(c.Node, c.Library) {
+		return refuse(CodeState, "the node's work was abandoned, so it must first set its changes aside")
+	}
 	for _, p := range stagedOf(t.txn, c.ID) {
 		for i := range p.Changes {
 			// A new file is valid only in a mode in which nodes publish what they find. Any other change must be a version that

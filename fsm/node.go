@@ -375,6 +375,9 @@ func (t *tx) removeNode(n *Node) {
 	t.endDrain(n.ID)
 	t.dropEngines(n.ID)
 	t.dropReplicas(n.ID)
+	for _, i := range viewOf(t.txn).InterruptionsOn(n.ID) {
+		t.del(tableInterruptions, i)
+	}
 	if c := get[*Credential](t.txn, tableCredentials, string(n.ID)); c != nil {
 		t.del(tableCredentials, c)
 	}

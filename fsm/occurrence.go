@@ -322,7 +322,8 @@ type FinishOccurrence struct {
 	Output    string
 
 	// From feature level 16:
-	Unsent bool // the call certainly never reached its server, so it gets UnsentAttempts even if the task has fewer
+	Unsent      bool // the call certainly never reached its server, so it gets UnsentAttempts even if the task has fewer
+	Unpublished bool // the node may still have changes of the attempt to publish; see Interruption
 }
 
 // UnsentAttempts is how often a call is tried, at least, while it does not reach its server.
@@ -340,7 +341,7 @@ func (c *FinishOccurrence) CodecDecodeSelf(d *codec.Decoder) {
 func (*FinishOccurrence) kind() Kind { return KindFinishOccurrence }
 
 func (c *FinishOccurrence) level() uint32 {
-	if c.Unsent {
+	if c.Unsent || c.Unpublished {
 		return LevelRetries
 	}
 	return 0
@@ -356,6 +357,9 @@ func (c *FinishOccurrence) apply(t *tx) *Error {
 	}
 	row.Rows, row.Took = c.Rows, c.Took
 	row.Output = clip(c.Output, MaxOutputBytes)
+	if c.Unpublished {
+		t.interrupt(row)
+	}
 	if c.Succeeded {
 		t.end(row, OccurrenceSucceeded, "")
 		return nil
@@ -390,6 +394,7 @@ func (c *LoseOccurrence) apply(t *tx) *Error {
 	row := *old
 	row.Modified = t.rev
 	row.Retry = 0
+	t.interrupt(old)
 
 	// A node that has started an attempt may have sent its call.
 	unsent := old.State == OccurrenceClaimed

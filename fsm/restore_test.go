@@ -42,7 +42,7 @@ func fates() map[string]struct{ restore, recovery fate } {
 		tableCluster, tableSettings, tableJoinTokens, tableTokens, tableSecrets, tableTasks, tableSeatCount, tableAssignments, tableHeldSeats)
 	add(rowsChanged, rowsChanged, tableNodes, tableDataKeys, tableAudit, tableLibraries, tableRetention, tableEngines, tableFormerNodes)
 	add(rowsDeleted, rowsKept, tableUses, tableAuthority, tableTwins, tableSeats, tableSeatLeases)
-	add(rowsDeleted, rowsChanged, tableRemoved, tableDrains, tableRestarts, tableCredentials, tableCarriers)
+	add(rowsDeleted, rowsChanged, tableRemoved, tableDrains, tableRestarts, tableCredentials, tableCarriers, tableInterruptions)
 	add(rowsDeleted, rowsDeleted, tableStaged)
 	return all
 }
@@ -289,6 +289,7 @@ func checkRecovered(g *stateGenerator, saved View) {
 	keeps(c, tableNodes, func(n *Node) bool { return n.ID == self })
 	keeps(c, tableDrains, func(d *Drain) bool { return d.ID == self })
 	keeps(c, tableRestarts, func(r *Restart) bool { return r.ID == self })
+	keeps(c, tableInterruptions, func(i *Interruption) bool { return i.Node == self })
 	keeps(c, tableCredentials, func(r *Credential) bool { return r.ID == self })
 	keeps(c, tableCarriers, func(r *Carrier) bool { return r.Node == self })
 	keeps[DataKey](c, tableDataKeys, nil, "Meta", "Wraps")

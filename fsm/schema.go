@@ -65,6 +65,8 @@ const (
 
 	tableConsoleSignOuts = "console_sign_outs"
 
+	tableInterruptions = "interruptions"
+
 	tableTransactions = "transaction_parts"
 
 	tableEngines     = "engines"
@@ -219,6 +221,9 @@ func tables() []table {
 		{tableConsoleSignOuts, 95, func() any { return new(ConsoleSignOuts) },
 			func(r any) []byte { return []byte(r.(*ConsoleSignOuts).Actor) }, true, 0,
 			"The latest sign-outs from the console of each API token and each user of a socket"},
+		{tableInterruptions, 96, func() any { return new(Interruption) },
+			func(r any) []byte { return []byte(interruptionKey(r.(*Interruption).Node, r.(*Interruption).Task)) }, false, InOccurrences,
+			"Direct programs whose node may have work that is not published"},
 	}
 }
 

@@ -454,7 +454,7 @@ func (f *FSM) MoveToNewCluster(first *InitCluster, now Stamp, by Actor, hold ...
 			t.dropEngines(n.ID)
 		}
 		for _, name := range []string{
-			tableCluster, tableNodes, tableDrains, tableRestarts, tableRemoved, tableJoinTokens, tableDataKeys,
+			tableCluster, tableNodes, tableDrains, tableRestarts, tableInterruptions, tableRemoved, tableJoinTokens, tableDataKeys,
 			tableSecrets, tableUses, tableAuthority, tableCredentials,
 			tableTwins, tableSeatLeases, tableCarriers,
 		} {

@@ -632,6 +632,9 @@ func (c *RequestRunAt) apply(t *tx) *Error {
 	case (c.Only.Engine == "") == (task.Action == ActionReload):
 		return refuse(CodeInvalid, "task %s: an engine belongs to reloads, and to them alone", task.Name)
 	}
+	if err := t.checkNotAwaited(task, c.Only.Node); err != nil {
+		return err
+	}
 	return (&RequestRun{Task: c.Task, Values: c.Values}).request(t, c.Only)
 }
 

@@ -66,10 +66,34 @@ const WritesDirect = "direct"
 
 func writesDirect(writes []string) bool { return slices.Equal(writes, []string{WritesDirect}) }
 
-// IsDirect reports whether a task has WritesDirect.
-func (v View) IsDirect(task string) bool {
+// SaysDirect reports whether a task has WritesDirect.
+func (v View) SaysDirect(task string) bool {
 	files := v.TaskFiles(task)
 	return files != nil && writesDirect(files.Writes)
+}
+
+// IsDirect reports whether a task is one more writer in writable libraries. It is if it says so, or if it is a program that declares
+// nothing, or only paths in writable libraries.
+func (v View) IsDirect(task string) bool {
+	t := get[*Task](v.txn, tableTasks, task)
+	isProgram := t != nil && t.Action == ActionExec
+	if !v.declares(task) {
+		return isProgram
+	}
+
+	files := v.TaskFiles(task)
+	isUnwritable := func(pattern string) bool {
+		name, _, isPath := strings.Cut(pattern, "/")
+		l := v.Library(name)
+		return !isPath || l == nil || l.Mode != ModeFolder
+	}
+	return writesDirect(files.Writes) || isProgram && files.App == "" && !slices.ContainsFunc(files.Writes, isUnwritable)
+}
+
+// declares reports whether a task says how it writes.
+func (v View) declares(task string) bool {
+	files := v.TaskFiles(task)
+	return files != nil && len(files.Writes) > 0
 }
 
 // DeclaredFiles returns the files that a task declares, each as LIBRARY/PATTERN, with a further pattern for the files of each folder.

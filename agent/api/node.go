@@ -133,6 +133,9 @@ type StateChange struct {
 	Then peer.State `json:"then,omitempty"`
 	// UntilRestart ends the drain once the node has started again and its engines are healthy. It needs feature level 12.
 	UntilRestart bool `json:"until_restart,omitempty"`
+	// AbandonWork lets the direct programs and apps that wait for a lost node go on without its unpublished work. It applies only to
+	// standby, and needs feature level 16.
+	AbandonWork bool `json:"abandon_work,omitempty"`
 }
 
 // Engine is an application server behind an agent. Only that agent knows URL, Since and Error, so GET /v1/engines/{node}/{engine}

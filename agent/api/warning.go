@@ -157,6 +157,9 @@ const WarnClusterHeld = "cluster_held"
 // WarnEngineFailing is the code of the warning that a healthy engine responds to most new users with errors.
 const WarnEngineFailing = "engine_failing"
 
+// WarnDirectInterrupted is the code of the warning that direct programs or apps wait for a node that may have their unpublished work.
+const WarnDirectInterrupted = "direct_interrupted"
+
 // WarnEdgeUnreachable is the code of the warning that no door is connected to an edge.
 const WarnEdgeUnreachable = "edge_unreachable"
 
@@ -196,7 +199,7 @@ func WarningCodes() []string {
 		WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 		WarnLibraryEmptied, WarnLibraryOldInput, WarnLibraryHomeLost, WarnLibraryScope, WarnAppWrites, WarnTaskSkipped,
 		WarnHTTPSPending, WarnSignInUnreachable, WarnSignInShared, WarnRootExposed, WarnGrantReach, WarnPublicOnly, WarnSingleRoute,
-		WarnAppStale, WarnApplicationUnavailable,
+		WarnAppStale, WarnApplicationUnavailable, WarnDirectInterrupted,
 	}
 }
 

@@ -41,9 +41,15 @@ func TestDirectProgramsLoseNoDeliveryWithTheirNode(t *testing.T) {
 	t.Parallel()
 	withOffices(t, map[string]func(*office){
 		"it returns after the takeover": func(o *office) {
-			n := o.round(o.crash)
+			n := o.round(func(n *Node) {
+				o.crash(n)
+				time.Sleep(2 * time.Minute)
+				abandon(o.Up()[0], n)
+			})
 			o.wantEachDelivery(o.Up())
 			n.Start()
+			n.WaitReady()
+			o.succeeds(n.API().Activate(o.T.Context(), n.Name, api.StateChange{}))
 		},
 		"it returns at any time": func(o *office) {
 			o.round(func(n *Node) {

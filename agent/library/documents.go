@@ -62,6 +62,9 @@ type Activity struct {
 	Denied   bool   // the agent may not read one of the files
 	Sending  bool   // a change is being published
 	Obstacle string // which change cannot be published and why, or ""
+
+	Scanned bool // the folder has been scanned, so Journal is valid
+	Journal bool // a database has had changes in its journal for a while, and has not been published since
 }
 
 // documentTimes holds what package home has reported about a document.
@@ -84,6 +87,7 @@ func (l *Libraries) Observe(library uint64, document string) Activity {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := r.changes.documents[key]
+	out.Scanned = r.changes.documents != nil
 	if out.Locked = locked; locked {
 		r.times[key] = documentTimes{ran: time.Now()}
 		for path, p := range r.missing {
@@ -145,6 +149,11 @@ func (w *watcher) noteDocuments(skipped folder.Skipped, now time.Time) {
 			note(fsm.FoldPath(cmp.Or(topOf(path), path)), path, why, w.skipped[path], true)
 		}
 	}
+	for document := range w.unpublishedJournals(now) {
+		is := all[document]
+		is.Journal = true
+		all[document] = is
+	}
 	for document, t := range stuck {
 		is := all[document]
 		is.Obstacle = t.text("not published")
@@ -153,4 +162,23 @@ func (w *watcher) noteDocuments(skipped folder.Skipped, now time.Time) {
 	w.r.mu.Lock()
 	defer w.r.mu.Unlock()
 	w.r.changes.documents = all
+}
+
+// unpublishedJournals returns the documents for which Activity.Journal is true. A short transaction does not count, or every SQLite
+// database would end the failover of its app. Once a home is marked, it stays so until its databases are published.
+func (w *watcher) unpublishedJournals(now time.Time) map[string]bool {
+	v, out := w.r.libs.cfg.Node.View(), map[string]bool{}
+	for path, s := range w.seen {
+		home := v.Home(w.r.id, s.document)
+		if home == nil {
+			continue
+		}
+
+		isWithheld := s.withheld != "" && s.journal != (folder.Stat{})
+		isStillPending := home.Unpublished && (isWithheld || !folder.IsLog(path) && w.f.IsUsableWhileOpen(path))
+		if isStillPending || isWithheld && now.Sub(s.first) >= overdue {
+			out[s.document] = true
+		}
+	}
+	return out
 }

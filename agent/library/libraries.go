@@ -139,6 +139,11 @@ const (
 func (l *Libraries) Run(ctx context.Context) error {
 	defer l.client.Close()
 	defer l.closeAll()
+
+	var interruptions sync.WaitGroup
+	defer interruptions.Wait()
+	interruptions.Go(func() { l.endInterruptions(ctx) })
+
 	tick := time.NewTicker(retryEvery)
 	defer tick.Stop()
 	for {

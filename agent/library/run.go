@@ -47,6 +47,8 @@ type Run struct {
 	notes     []string // where the files are that were taken back
 	remarks   []string // what the output must say about the run's start
 	stopped   []error  // for a direct run, the writable replicas that it cannot wait for
+
+	leftChanges bool // see LeftChanges
 }
 
 // runFiles is the part of a Run that concerns one library.

@@ -42,7 +42,7 @@ func patience(needed bool) time.Duration {
 // isUnrelated reports whether a task declares its output, and none of it is in this library.
 func (r *replica) isUnrelated(task string) bool {
 	v := r.libs.cfg.Node.View()
-	if v.IsDirect(task) {
+	if v.SaysDirect(task) {
 		return !r.shared.Load()
 	}
 

@@ -94,6 +94,7 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 		} else {
 			lines = []string{blocked.Error()}
 		}
+		run.leftChanges = run.leftChanges || unscanned[i] != nil || w.r.isPublishing(made[i])
 		if len(lines) > 0 {
 			notes = append(notes, listed(w.r.name, lines))
 		}

@@ -113,11 +113,32 @@ func (w *watcher) endExemption(e *exemption) {
 // are so many that they would otherwise have needed confirmation. The text begins with a time, so that later ones sort last.
 func (r *replica) massDeletion(task string, fence uint64) string {
 	v := r.libs.cfg.Node.View()
-	disk := r.diskNumber()
+	row := v.LibraryByID(r.id)
+	if row == nil {
+		return ""
+	}
 
+	gone := DeletedBy(v, row, r.diskNumber(), fence)
+	if gone.Files < manyGone || gone.Files <= row.Files {
+		return ""
+	}
+	return fmt.Sprintf("after %s, %d files were deleted during task %q; to reset their whole folder, which also undoes results and "+
+		"later deliveries, run usher file restore %s --at %[1]s; for single files, run usher file list --deleted %[5]s and "+
+		"usher file restore %[5]s/PATH@REVISION", gone.After, gone.Files, task, gone.Folder, r.name)
+}
+
+// Deletions describes deleted files, with the arguments of the command that restores them.
+type Deletions struct {
+	Files  int
+	Folder string // LIBRARY/DIRECTORY, quoted for a shell
+	After  string // a time before the first deletion
+}
+
+// DeletedBy returns the deletions that the replica with a Carrier.Number has found in its folder, and published since a revision.
+func DeletedBy(v fsm.View, l *fsm.Library, disk, since uint64) Deletions {
 	var gone []string
 	var first fsm.Stamp
-	for row := range v.FilesSince(r.id, fence) {
+	for row := range v.FilesSince(l.ID(), since) {
 		is, there := row.Present()
 		foundHere := strings.HasPrefix(is.By, "node:") && fileOf(row).From == disk
 		if there || !foundHere || folder.IsDirEntry(row.Path) {
@@ -129,15 +150,13 @@ func (r *replica) massDeletion(task string, fence uint64) string {
 		gone = append(gone, row.Path)
 	}
 
-	row := v.LibraryByID(r.id)
-	if row == nil || len(gone) < manyGone || len(gone) <= row.Files {
-		return ""
+	if len(gone) == 0 {
+		return Deletions{}
 	}
-
-	at := first.Time().Add(-time.Second).UTC().Format(time.RFC3339)
-	return fmt.Sprintf("after %s, %d files were deleted during task %q; to reset their whole folder, which also undoes results and "+
-		"later deliveries, run usher file restore %s --at %[1]s; for single files, run usher file list --deleted %[5]s and "+
-		"usher file restore %[5]s/PATH@REVISION", at, len(gone), task, hint.POSIX().Quote(path.Join(r.name, commonDir(gone))), r.name)
+	return Deletions{
+		Files: len(gone), Folder: hint.POSIX().Quote(path.Join(l.Name, commonDir(gone))),
+		After: first.Time().Add(-time.Second).UTC().Format(time.RFC3339),
+	}
 }
 
 // commonDir returns the deepest directory that contains all of some paths, or ".".

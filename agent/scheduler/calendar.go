@@ -74,7 +74,8 @@ type cachedSchedule struct {
 	key      scheduleKey
 	last     [2]cachedDue // the two most recent lookups, newest first
 
-	direct, knowsDirect bool // see isDirect
+	direct   bool // see isDirect
+	directAt uint64
 }
 
 type cachedDue struct {
@@ -109,12 +110,12 @@ func (c scheduleCache) parsed(t *fsm.Task) *cachedSchedule {
 }
 
 // isDirect is like View.IsDirect. A round may ask for each of thousands of waiting tasks, and a lookup in the state would double its cost.
-// The cache is valid because a change of the task's writes modifies the task.
-func (c scheduleCache) isDirect(v fsm.View, t *fsm.Task) bool {
+// A change of the task's writes modifies the task, and configured is the revision at which any library's mode may last have changed.
+func (c scheduleCache) isDirect(v fsm.View, t *fsm.Task, configured uint64) bool {
 	p := c.parsed(t)
-	if !p.knowsDirect {
+	if p.directAt != configured {
 		p.direct = v.IsDirect(t.Name)
-		p.knowsDirect = true
+		p.directAt = configured
 	}
 	return p.direct
 }

@@ -241,7 +241,7 @@ func TestTaskMayWriteItsDeclaredFilesOrByDefaultItsDocument(t *testing.T) {
 			JobFiles{Writes: []string{"docs/*.qvd"}, Reads: []string{"docs"}}},
 		{"folders", fsm.Task{Action: fsm.ActionExec, Program: "p"}, []string{"docs/eu", "docs/new", "docs/new.csv", "docs/v1.2/"}, false,
 			JobFiles{Writes: []string{"docs/eu", "docs/eu/*", "docs/new", "docs/new/*", "docs/new.csv", "docs/v1.2/", "docs/v1.2/*"}}},
-		{"a program", fsm.Task{Action: fsm.ActionExec, Program: "p"}, nil, false, JobFiles{}},
+		{"a program", fsm.Task{Action: fsm.ActionExec, Program: "p"}, nil, false, JobFiles{Direct: true}},
 	} {
 		k := test.task
 		k.Name, k.Every, k.Attempts, k.Timeout, k.CatchUp = "t", time.Hour, 1, time.Hour, time.Hour

@@ -31,9 +31,18 @@ func (p *planner) withRestarting(need placement.TaskNeeds) []placement.Worker {
 	if _, err := placement.PickPlace(need, p.workers); err == nil {
 		return p.workers
 	}
-	workers := slices.Clone(p.workers)
+	return withActive(p.workers, p.restarting)
+}
+
+// withActive returns workers in which some nodes count as active.
+func withActive(workers []placement.Worker, nodes []peer.ID) []placement.Worker {
+	if len(nodes) == 0 {
+		return workers
+	}
+
+	workers = slices.Clone(workers)
 	for i := range workers {
-		if slices.Contains(p.restarting, workers[i].ID) {
+		if slices.Contains(nodes, workers[i].ID) {
 			workers[i].State = peer.StateActive
 		}
 	}

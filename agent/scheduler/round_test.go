@@ -22,11 +22,13 @@ type programState struct {
 	peers []peer.Peer
 }
 
-func newProgramState(tb testing.TB) *programState {
+func newProgramState(tb testing.TB) *programState { return newProgramStateAt(tb, fsm.FeatureLevel) }
+
+func newProgramStateAt(tb testing.TB, level uint32) *programState {
 	s := &programState{tb: tb, fsm: fsm.New(fsm.Options{}), now: epoch}
 	row := func(i int) fsm.Node {
 		return fsm.Node{
-			ID: nodeName(i), Name: fmt.Sprintf("n%d", i), Class: peer.ClassServer, Weight: 100, FeatureLevel: fsm.FeatureLevel,
+			ID: nodeName(i), Name: fmt.Sprintf("n%d", i), Class: peer.ClassServer, Weight: 100, FeatureLevel: level,
 			Addr: fmt.Sprintf("10.0.0.%d:14747", i), Engines: []string{"builtin"},
 		}
 	}

@@ -62,6 +62,8 @@ type Outcome struct {
 	Permanent bool          // with Err: another attempt cannot succeed
 	Unsent    bool          // with Err: if the job is a call, it certainly never reached its server
 	LeftOpen  []string      // absolute paths of the files that background processes had open when they were killed
+
+	unpublished bool // see fsm.FinishOccurrence
 }
 
 // Config holds the parameters of New. Store, Self, Peers and Run are required.

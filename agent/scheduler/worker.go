@@ -130,7 +130,10 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 	}
 	// Do not start a claim that was committed after the node stopped being active. An earlier claim is still started.
 	if n := v.Node(w.cfg.Self); n != nil && n.State != peer.StateActive && n.Modified < o.Fence && !keepsOwnTasks(v.Restart(n.ID)) {
-		return false
+		isEarlier := func(other *fsm.Occurrence) bool { return outlastsDrain(v.FeatureLevel(), n, other) }
+		if !v.HasGroup(t) || !slices.ContainsFunc(v.RunsOn(n.ID), isEarlier) {
+			return false
+		}
 	}
 	why, since := pauseOfAll(v)
 	if pauseHolds(t, o, why != "", since) {
@@ -294,7 +297,7 @@ func stopCause(ctx context.Context) error {
 
 // abandon records the failure of an attempt that this node had started before its agent restarted.
 func (j *job) abandon() jobState {
-	return j.recordEnd(Outcome{Err: errors.New(restarted)})
+	return j.recordEnd(Outcome{Err: errors.New(restarted), unpublished: true})
 }
 
 // launch runs the job while its lease is valid, and publishes the files that it wrote. sent is when the start was proposed, and
@@ -336,6 +339,9 @@ func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, p
 	flushing, release := j.flushContext(ctx)
 	defer release()
 	out, published = j.publish(flushing, files, j.work(ctx, endLease), endLease)
+	left, _ := files.(interface{ LeftChanges() bool })
+	out.unpublished = flushing.Err() != nil || left != nil && left.LeftChanges()
+
 	// The work of a direct run may have succeeded, but a canceled run must not start its dependents.
 	if j.Files.Direct && out.Err == nil && errors.Is(context.Cause(ctx), errCanceled) {
 		out.Err = errCanceled
@@ -503,6 +509,7 @@ func (j *job) recordEnd(o Outcome) jobState {
 	}
 	// Other tasks have several attempts by default, so fewer are their owner's choice.
 	c.Unsent = o.Unsent && taskspec.IsSentOnce(j.Call.Method) && j.cfg.Store.View().FeatureLevel() >= fsm.LevelRetries
+	c.Unpublished = o.unpublished && j.Files.Direct && j.cfg.Store.View().FeatureLevel() >= fsm.LevelInterruptions
 
 	result := "succeeded"
 	if o.Err != nil {

@@ -258,6 +258,10 @@ func (h *handlers) setNodeState(c *rest.Call, to peer.State, in api.StateChange)
 	switch {
 	case in.UntilRestart && (to != peer.StateDraining || in.Then != ""):
 		return api.Node{}, rest.Invalid("until_restart applies only to a drain that is not followed by another state", "omit one of them")
+	case in.AbandonWork && (to != peer.StateStandby || in.Then != ""):
+		return api.Node{}, rest.Invalid("abandon_work applies only to standby", "omit it, or put the node on standby")
+	case in.AbandonWork:
+		return h.abandonWork(c, n, in.Reason)
 	case in.UntilRestart:
 		return h.changeNode(c, n.ID, &fsm.DrainForRestart{ID: n.ID, If: cmd.If, Until: cmd.Until, Reason: cmd.Reason})
 	case in.Then == "":

@@ -71,20 +71,21 @@ func (v *request) formFor(command, name string) button {
 		return button{}
 	}
 	return map[string]button{
-		"setting set":               form(v.T("Change %s", name), "admin", "settings", name, "set"),
-		"setting unset":             form(v.T("Reset %s", name), "admin", "settings", name, "unset"),
-		"application set":           form(v.T("Edit %s", name), "admin", "applications", name, "edit"),
-		"application set --setting": form(v.T("Settings"), "admin", "applications", name, "settings"),
-		"library set":               form(v.T("Edit %s", name), "admin", "libraries", name, "edit"),
-		"library clean":             form(v.T("Clean up"), "admin", "libraries", name, "clean"),
-		"node set":                  form(v.T("Edit %s", name), "admin", "nodes", name, "edit"),
-		"node remove":               form(v.T("Remove %s", name), "admin", "nodes", name, "remove"),
-		"node log":                  {Name: v.T("Log"), Href: at("nodes", name, "log"), Needs: "operator", Page: true},
-		"task resume":               form(v.T("Resume"), "scheduler", "tasks", name, "resume"),
-		"token rotate":              form(v.T("Rotate"), "admin", "tokens", name, "rotate"),
-		"provider test":             form(v.T("Test"), "admin", "providers", name, "test"),
-		"provider use":              form(v.T("Use for sign-in"), "admin", "providers", name, "use"),
-		"cluster certificate":       map[string]button{"add": form(v.T("Add certificate"), "admin", "new-certificate")}[name],
+		"setting set":                 form(v.T("Change %s", name), "admin", "settings", name, "set"),
+		"setting unset":               form(v.T("Reset %s", name), "admin", "settings", name, "unset"),
+		"application set":             form(v.T("Edit %s", name), "admin", "applications", name, "edit"),
+		"application set --setting":   form(v.T("Settings"), "admin", "applications", name, "settings"),
+		"library set":                 form(v.T("Edit %s", name), "admin", "libraries", name, "edit"),
+		"library clean":               form(v.T("Clean up"), "admin", "libraries", name, "clean"),
+		"node set":                    form(v.T("Edit %s", name), "admin", "nodes", name, "edit"),
+		"node standby --abandon-work": form(v.T("Abandon work"), "operator", "nodes", name, "standby"),
+		"node remove":                 form(v.T("Remove %s", name), "admin", "nodes", name, "remove"),
+		"node log":                    {Name: v.T("Log"), Href: at("nodes", name, "log"), Needs: "operator", Page: true},
+		"task resume":                 form(v.T("Resume"), "scheduler", "tasks", name, "resume"),
+		"token rotate":                form(v.T("Rotate"), "admin", "tokens", name, "rotate"),
+		"provider test":               form(v.T("Test"), "admin", "providers", name, "test"),
+		"provider use":                form(v.T("Use for sign-in"), "admin", "providers", name, "use"),
+		"cluster certificate":         map[string]button{"add": form(v.T("Add certificate"), "admin", "new-certificate")}[name],
 	}[command]
 }
 

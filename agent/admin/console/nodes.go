@@ -189,16 +189,19 @@ func activate(v *request, form url.Values) (*pageModel, error) {
 func standbyDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("node")
 	return &dialog{
-		Title:   v.T("Put %s on standby?", name),
-		Text:    []string{v.T("The node accepts no sessions until it is activated or takes over from a failed node.")},
-		Fields:  []field{{Name: "reason", Label: v.T("Reason")}},
+		Title: v.T("Put %s on standby?", name),
+		Text:  []string{v.T("The node accepts no sessions until it is activated or takes over from a failed node.")},
+		Fields: []field{
+			{Name: "reason", Label: v.T("Reason")},
+			{Name: "abandon_work", Kind: "check", Label: v.T("Let the tasks and apps that wait for this node go on without its unpublished work")},
+		},
 		Command: command("usher", "node", "standby", name), Do: v.T("Put on standby"), Back: at("nodes", name),
 	}, nil
 }
 
 func standby(v *request, form url.Values) (*pageModel, error) {
 	name := v.r.PathValue("node")
-	_, err := v.api.Standby(v.ctx(), name, api.StateChange{Reason: form.Get("reason")})
+	_, err := v.api.Standby(v.ctx(), name, api.StateChange{Reason: form.Get("reason"), AbandonWork: form.Get("abandon_work") != ""})
 	return redirectTo(at("nodes", name)), err
 }
 

@@ -369,6 +369,17 @@ func CheckUnused(v fsm.View, name string) error {
 		}
 	}
 
+	// The apps would go on saving to one disk each.
+	hasNoData := func(app string) bool {
+		data := folderIn(v, name, app)
+		return !slices.ContainsFunc(data.rows, isPresent) || !library.HasOneWriter(v, data.library.ID(), app)
+	}
+	if names := slices.DeleteFunc(AppNames(v), hasNoData); len(names) > 0 {
+		return rest.NewProblem(http.StatusConflict, api.CodeConflict,
+			"cannot remove library "+name+": it holds the data of these apps: "+excerpt.List(names, 5, ", "),
+			"first remove each with usher app remove")
+	}
+
 	for _, t := range v.Tasks() {
 		files := v.TaskFiles(t.Name)
 		if v.Library(name) != nil && files != nil &&
@@ -500,7 +511,7 @@ func Warnings(s overview.State) []api.Warning {
 		out = append(out, emptiedWarning(l, s.View.Carriers(l.ID()))...)
 		out = append(out, homeWarnings(s, l)...)
 	}
-	return append(out, otherAppsWarnings(s)...)
+	return slices.Concat(out, otherAppsWarnings(s), interruptionWarnings(s))
 }
 
 // otherAppsWarnings names the nodes to which the doors send no users of apps. A node that has just joined may still be opening its folder.

@@ -101,7 +101,7 @@ func callerWarnings(c *rest.Call) []api.Warning {
 
 // critical lists the codes of warnings about conditions that lock users out, prevent all changes, or endanger data.
 var critical = []string{api.WarnNewUsersRefused, api.WarnNoState, api.WarnNoQuorum, api.WarnStatesDiffer, api.WarnNobodyGranted,
-	api.WarnNoEngine, api.WarnLibraryMissing, api.WarnBackupOverdue, api.WarnApplicationUnavailable}
+	api.WarnNoEngine, api.WarnLibraryMissing, api.WarnBackupOverdue, api.WarnApplicationUnavailable, api.WarnDirectInterrupted}
 
 // NewWarning builds a warning and derives its ID and severity. next is the advice, and may be empty. actions are its steps.
 func NewWarning(code string, about api.WarningObject, text, next string, actions ...api.Action) api.Warning {

@@ -136,6 +136,8 @@ func germanConsoleNodes() map[string]string {
 		"process":                                "Prozess",
 		"Public name":                            "Öffentlicher Name",
 		"Published":                              "Veröffentlicht",
+		"Abandon work":                           "Arbeit aufgeben",
+		"Let the tasks and apps that wait for this node go on without its unpublished work": "Aufgaben und Apps, die auf diesen Knoten warten, ohne seine unveröffentlichte Arbeit fortsetzen",
 		"Put %s on standby?":                     "%s in Standby versetzen?",
 		"Put on standby":                         "In Standby versetzen",
 		"Put the node on standby after draining": "Knoten anschließend in Standby versetzen",

@@ -97,6 +97,7 @@ func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Eng
 		for _, row := range v.HomesOn(h.node.Self) {
 			d := document{row.Library, row.Document}
 			if h.renew(ctx, d, running[d.key()]) {
+				h.markJournal(ctx, d)
 				h.review(ctx, d, listed.Add(-idle), draining, displace)
 			}
 		}
@@ -206,6 +207,21 @@ func (h *Homes) renew(ctx context.Context, d document, running bool) bool {
 	return !paused && h.claim(ctx, d) == nil
 }
 
+// markJournal records in an app's home whether a takeover would lose the changes in a database's journal.
+func (h *Homes) markJournal(ctx context.Context, d document) {
+	h.mu.Lock()
+	_, isApp := h.apps[d.key()]
+	h.mu.Unlock()
+
+	v, activity := h.node.View(), h.files.Observe(d.library, d.name)
+	row := v.Home(d.library, d.name)
+	isOutdated := row != nil && activity.Scanned && row.Unpublished != activity.Journal
+	if !isOutdated || activity.Journal && !isApp || v.FeatureLevel() < fsm.LevelInterruptions {
+		return
+	}
+	_, _ = h.propose(ctx, &fsm.MarkHome{HomeRequest: h.request(d, row), Unpublished: activity.Journal}) // It is retried in a second.
+}
+
 // review releases a home if its document has not been used since the given time and its files are closed and published. For an app
 // that must stop, it first waits for the engine, and then ends the sessions.
 func (h *Homes) review(ctx context.Context, d document, since time.Time, stop []Engine, displace func(document)) {
@@ -296,7 +312,7 @@ func (h *Homes) Lead(ctx context.Context, down func(peer.ID) bool) error {
 		still := map[fsm.LoseHomes]time.Time{}
 		for _, row := range v.Homes() {
 			for _, n := range []peer.ID{row.Node, row.Next} {
-				if n != "" && !row.Lost && (n != h.node.Self && down(n) || v.Carrier(row.Library, n) == nil) {
+				if n != "" && !row.Lost && !v.Awaits(row, n) && (n != h.node.Self && down(n) || v.Carrier(row.Library, n) == nil) {
 					c := fsm.LoseHomes{Node: n, Library: row.Library}
 					still[c] = cmp.Or(since[c], time.Now())
 				}

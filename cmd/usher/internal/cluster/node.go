@@ -66,7 +66,11 @@ func nodeCommand(p *command.Program) *cli.Command {
 				Action: p.Action(command.Between(0, 1), nodeActivate),
 			},
 			{
-				Name: "standby", Usage: "put a node on standby until it is activated", ArgsUsage: "NODE", Flags: []cli.Flag{reason, self},
+				Name: "standby", Usage: "put a node on standby until it is activated", ArgsUsage: "NODE",
+				Flags: []cli.Flag{
+					reason, self, command.YesFlag(),
+					command.BoolFlag("abandon-work", "let the direct programs and apps that wait for this lost node go on without its unpublished work"),
+				},
 				Action: p.Action(command.Between(0, 1), func(c *command.Call) error { return nodeState(c, c.API.Standby) }),
 			},
 			{
@@ -259,8 +263,11 @@ func nodeState(c *command.Call, set stateFunc) error {
 	if err != nil {
 		return err
 	}
-	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) {
-		return set(ctx, name, api.StateChange{Reason: c.CLI.String("reason"), Deadline: api.Duration(c.CLI.Duration("deadline"))})
+	change := api.StateChange{
+		Reason: c.CLI.String("reason"), Deadline: api.Duration(c.CLI.Duration("deadline")), AbandonWork: c.CLI.Bool("abandon-work"),
+	}
+	n, err := command.RequestGuarded(c, func(ctx context.Context, consent api.Option) (api.Node, error) {
+		return set(ctx, name, change, consent)
 	})
 	if err != nil {
 		return err

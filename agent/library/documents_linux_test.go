@@ -71,7 +71,7 @@ func TestNothingIsInstalledOrSetAsideWhileAProcessHasTheLock(t *testing.T) {
 		a.write("app/list", "one")
 		sleepAndSettle(5 * time.Second)
 		b.wantFile("app/list", "one")
-		if is := a.observe(); is != (Activity{Locked: true}) {
+		if is := a.observe(); is != (Activity{Locked: true, Scanned: true}) {
 			t.Errorf("after its own publication, the home has %+v, want only the lock", is)
 		}
 		b.claim()

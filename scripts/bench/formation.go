@@ -3,12 +3,15 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -29,10 +32,15 @@ type crowd struct {
 	trialTarget
 	start func() error
 	alive func(node int) (int, error) // returns how many agents a node lists as alive
+
+	commands [][]string // queries at the last agent, each with its program
 }
 
 // formTimes holds the seconds that each trial took, or infinity if it did not finish within formLimit.
-type formTimes struct{ formed, restarted []float64 }
+type formTimes struct {
+	formed, restarted []float64
+	commands          [2][]float64 // the milliseconds of each run of crowd.commands
+}
 
 // formation measures how fast agents that start together form a cluster, and how fast they recover from a restart of all. The products
 // take turns, because each needs the whole machine.
@@ -82,7 +90,22 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 	row("formed", ours.formed, theirs.formed, other.formed, 1.5)
 	row("calm after a restart", ours.restarted, theirs.restarted, other.restarted, 2)
 
-	out.facts, out.tables = []string{fact}, []report.Table{table}
+	queries := report.Table{Left: 1, Head: []string{"milliseconds for", "median", "least", "most"}}
+	for i, name := range []string{"usher members", "usher status --check"} {
+		if ours.commands[i] == nil { // The cluster has not formed.
+			continue
+		}
+		queries.Rows = append(queries.Rows, spread(name, "%.1f", ours.commands[i]))
+		if theirs.commands[0] != nil {
+			ratio := report.Median(ours.commands[i]) / report.Median(theirs.commands[0])
+			out.goals = append(out.goals, report.Goal{Name: name + " / consul members", Value: ratio, Limit: 0.5})
+		}
+	}
+	if theirs.commands[0] != nil {
+		queries.Rows = append(queries.Rows, spread("consul members", "%.1f", theirs.commands[0]))
+	}
+
+	out.facts, out.tables = []string{fact}, []report.Table{table, queries}
 	if idle != nil {
 		out.tables = append(out.tables, report.Table{
 			Left: 1, Head: costHead("idle, central / others"), Rows: [][]string{costRow("without engines", idle, s.time.Seconds())},
@@ -102,7 +125,11 @@ func (s *scaling) formUsher(ctx context.Context, binary, dir string, times *form
 		defer cancel()
 		status, err := c.Agents[node].Client.Status(ctx, api.Stale())
 		return status.Counts.NodesAlive, err
-	}}
+	}, nil}
+	if binary == s.Binary { // The other build may lack these flags.
+		at := "unix:" + c.Agents[s.together-1].Socket
+		all.commands = [][]string{{binary, "--address", at, "members"}, {binary, "--address", at, "status", "--check"}}
+	}
 	defer func() { err = errors.Join(err, killAll(ctx, all.processes), c.Close()) }()
 	c.Pace = func(started int) error {
 		if s.group == 0 || started%s.group != 0 {
@@ -129,7 +156,9 @@ func (s *scaling) formConsul(ctx context.Context, dir string, times *formTimes) 
 	if err := c.secure(ctx, s.consul, dir); err != nil {
 		return err
 	}
-	_, err = s.trial(ctx, "Consul", crowd{trialTarget{c.processes, c.write}, func() error { return startAll(c.processes) }, c.alive}, times)
+	members := []string{s.consul, "members", "-http-addr", c.apis[s.together-1], "-token", c.token}
+	all := crowd{trialTarget{c.processes, c.write}, func() error { return startAll(c.processes) }, c.alive, [][]string{members}}
+	_, err = s.trial(ctx, "Consul", all, times)
 	return errors.Join(err, killAll(ctx, c.processes))
 }
 
@@ -155,7 +184,7 @@ func (s *scaling) trial(ctx context.Context, product string, c crowd, times *for
 		return false, ctx.Err()
 	}
 	await("calm", c.checkCalm)
-	if err := killAll(ctx, c.processes); err != nil {
+	if err := cmp.Or(c.timeCommands(ctx, times), killAll(ctx, c.processes)); err != nil {
 		return false, err
 	}
 	began = time.Now()
@@ -164,6 +193,23 @@ func (s *scaling) trial(ctx context.Context, product string, c crowd, times *for
 	}
 	restarted = await("restarted and calm", c.checkCalm)
 	return !math.IsInf(restarted, 1), ctx.Err()
+}
+
+// timeCommands runs each of the commands 30 times, and adds their times.
+func (c crowd) timeCommands(ctx context.Context, times *formTimes) error {
+	for range 30 {
+		for i, line := range c.commands {
+			began := time.Now()
+			out, err := exec.CommandContext(ctx, line[0], line[1:]...).CombinedOutput()
+			times.commands[i] = append(times.commands[i], time.Since(began).Seconds()*1000)
+
+			// Agents without engines refuse new users, which is a critical warning.
+			if err != nil && !strings.Contains(string(out), "critical warning") {
+				return fmt.Errorf("%s: %w: %s", line[0], err, out)
+			}
+		}
+	}
+	return nil
 }
 
 // checkFormed returns nil if the first and the last of n agents list all as alive, and a write at the last one succeeds.

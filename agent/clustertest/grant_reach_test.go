@@ -146,6 +146,7 @@ func TestGrantPointsOutNamesThatMatchNothing(t *testing.T) {
 			{"Sales", "", "user:ada", "[Sales matches no deployed app]"},
 			{"", "/reports/", "user:ada", "use the path /reports/*"},
 			{"", "/reports/a.html", "user:ada", "[]"},
+			{"", "/hr.*", "user:ada", "use the path /hr/*"},
 			{"", "/.well-known/*", "user:ada", "[]"},
 		} {
 			g := c.grantWiki("g", api.GrantSpec{Document: test.document, Path: test.path, To: []string{test.to}}, api.Widen(api.WidenAllow))

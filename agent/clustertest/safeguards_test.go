@@ -121,6 +121,7 @@ func grantSafeguards() map[string]safeguardCase {
 		"a pattern has a fragment":        {givenGrant, grantTo("hr", "wiki", `"path": "/#/pay/*"`, "group:hr"), refusesIfAsked, "the fragment"},
 		"a grant is removed":              {givenGrant, "DELETE /v1/grants/staff", passesSilently, ""},
 
+		"a token goes to the unused default":  {nil, `POST /v1/user-tokens {"user": "ada"}`, warns, "one of: wiki"},
 		"a rule goes to the unused default":   {nil, `PUT /v1/rules/pay {"resource": "pay", "condition": "false"}`, warns, "as in wiki:pay"},
 		"an entry goes to the unused default": {nil, `PUT /v1/catalogue/pay {"title": "Pay"}`, warns, "has no effect"},
 	}
@@ -304,7 +305,13 @@ func warningTexts(c *Cluster, code string) (texts []string) {
 func TestBypassIsReportedUntilBothApplicationsAdmitTheSameUsers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := safeguardSite(t, append(slices.Clip(givenReserved), serverAs("docs", loopbackServer, byProxy))...)
+		c := safeguardSite(t, append(slices.Clip(givenReserved), serverAs("docs", loopbackServer, `"sign_in.access": "granted"`))...)
+		public := sendLine(c, grantTo("docs", "docs", wholeApplication, "anyone"), api.HeaderWiden, api.WidenNever)
+		if public.Code != api.CodeWidensAccess || !strings.Contains(public.Detail, "application docs opens") {
+			t.Errorf("opening the second application later: %+v, want that it widens access", public)
+		}
+
+		sendLine(c, serverAs("docs", loopbackServer, byProxy), api.HeaderWiden, api.WidenAllow)
 		for _, step := range []struct{ request, open string }{
 			{grantTo("docs", "docs", wholeApplication, "signed-in"), "docs"},
 			{grantTo("docs", "docs", wholeApplication, "user:ada"), ""},

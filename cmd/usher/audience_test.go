@@ -43,13 +43,12 @@ func TestCommandsSayWhatTheirChangeMeansForAccess(t *testing.T) {
 		"application add wiki --host wiki.example --engines wiki":    "who can open application wiki: " + staff,
 		"application add wiki --host *.lan --engines wiki --https":   "*.lan gets no certificate",
 
-		"grant remove w --yes":            staff,
-		"application list":                staff,
-		"app rollback sales":              "who can open sales: no one; an administrator admits users with usher grant add --application apps",
-		"route explain --user ada":        "usher route explain --document apps:x --user ada",
-		"user-token create ada --group a": "usher user-token create ada --application wiki --group a",
-		"user set eve --role none":        "usher token revoke t2",
-		"console --host a.corp.internal":  "usher console --host a.corp.internal --private-ca corp.internal",
+		"grant remove w --yes":           staff,
+		"application list":               staff,
+		"app rollback sales":             "who can open sales: no one; an administrator admits users with usher grant add --application apps",
+		"route explain --user ada":       "usher route explain --document apps:x --user ada",
+		"user set eve --role none":       "usher token revoke t2",
+		"console --host a.corp.internal": "usher console --host a.corp.internal --private-ca corp.internal",
 	} {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.fillTeam()
@@ -59,7 +58,6 @@ func TestCommandsSayWhatTheirChangeMeansForAccess(t *testing.T) {
 			server.on(method+" /v1/users/eve", eve)
 		}
 		server.on("GET /v1/route", api.Route{Application: "default", Refused: "unused", RouteQuery: api.RouteQuery{Document: "x"}})
-		server.on("POST /v1/user-tokens", api.UserToken{User: "ada", Application: "default"})
 		expectParts(t, line, runCommand(t, f, server, strings.Fields(line)...), []string{"exit 0", want},
 			[]string{"--private-ca internal", "DELETE /v1/certificates"})
 	}

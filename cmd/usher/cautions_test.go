@@ -131,3 +131,12 @@ func TestCommandAsksBeforeItChangesAccessThroughAnOlderAgent(t *testing.T) {
 		expectParts(t, name, runCommand(t, f, server, "grant", "add", "--application", "hr", "--to", "user:ada"), tt.want, tt.wantNot)
 	}
 }
+
+func TestRemovalThroughAnOlderAgentSucceedsAndSaysWhichRightsStay(t *testing.T) {
+	for line, want := range map[string]string{"user remove night --yes": "grants, role and API tokens", "app remove sales --yes": "the app's grants"} {
+		f, server := newFixture(t), newFakeAPI(t)
+		server.fill()
+		server.on("GET /v1/whoami", api.Whoami{})
+		expectParts(t, line, runCommand(t, f, server, strings.Fields(line)...), []string{want, succeeded}, nil)
+	}
+}

@@ -225,7 +225,12 @@ func TestUpgradeDoesNotBeginWhileTokensHaveNoAudience(t *testing.T) {
 		}
 		wiki := api.Application{Name: "wiki", ApplicationSpec: api.ApplicationSpec{Settings: tt.own}}
 		r.on("GET /v1/cluster", api.Cluster{FeatureLevel: tt.level})
-		r.on("GET /v1/settings", all)
+		r.answers["GET /v1/settings"] = func(r *http.Request) answer {
+			if r.URL.Query().Get("cursor") == "" { // The settings of users are not on the first page.
+				return answer{status: http.StatusOK, body: api.List[api.Setting]{Next: "user"}}
+			}
+			return answer{status: http.StatusOK, body: all}
+		}
 		r.on("GET /v1/applications", api.List[api.Application]{Items: []api.Application{wiki}})
 
 		code, said, got := r.run(newFixture(t), "--all --yes")

@@ -294,7 +294,8 @@ func fileSafeguards() []safeguard {
 }
 
 // passOn lists the functions that only show the API's questions and warnings, and pass on consent.
-const passOn = "command.RequestGuarded command.caution command.ConfirmOlderAgent command.AnnounceEnding command.AnnounceEndingOf " +
+const passOn = "command.RequestGuarded command.caution command.ConfirmOlderAgent command.WarnOfOlderAgent " +
+	"command.AnnounceEnding command.AnnounceEndingOf " +
 	"cluster.Apply cluster.settingImport sessions.storeApplication console.askConsent console.showCautions console.withCautions " +
 	"console.afterSetting console.applyCluster console.planDialog console.importSettings console.addCertificate console.saveGrant " +
 	"console.useProvider console.userSaved "

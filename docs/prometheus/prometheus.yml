@@ -11,6 +11,7 @@ scrape_configs:
   - job_name: usher
     scheme: https
     authorization: &token
+      type: Bearer # Prometheus 2.42 has no default for this in service discovery.
       credentials_file: usher.token
     tls_config: &ca
       ca_file: usher-ca.pem

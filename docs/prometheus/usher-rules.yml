@@ -8,7 +8,8 @@ groups:
         annotations:
           summary: "usher warns of {{ $labels.code }} {{ $labels.object }}; see usher warning list"
       - alert: UsherNoCentralNode
-        expr: count by (job) (up{job=~"usher.*"}) unless sum by (job) (usher_raft_quorum) > 0
+        # If no node responds when Prometheus starts, it discovers none.
+        expr: (count by (job) (up{job=~"usher.*"}) unless sum by (job) (usher_raft_quorum) > 0) or absent(up{job=~"usher.*"})
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -107,6 +107,10 @@ func UselessGrants(v fsm.View, application string) (reasons []string) {
 
 // unmatchedPattern points out an app that does not exist, and a folder whose pages the grant misses.
 func (s *site) unmatchedPattern(g *fsm.Grant) []string {
+	if name, ok := strings.CutSuffix(g.Path, ".*"); ok {
+		return []string{fmt.Sprintf("%s matches only addresses with a dot after %s; for a folder, use the path %[2]s/*", g.Path, name)}
+	}
+
 	isPattern, isFile := strings.ContainsAny(g.Path, "*?"), path.Ext(g.Path) != ""
 	isPublic := slices.Contains(g.To, fsm.ToAnyone) // A webhook or a probe usually is a single address.
 	if g.Path != "" && !isPattern && !isFile && !isPublic {

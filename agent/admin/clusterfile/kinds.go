@@ -264,7 +264,8 @@ func putApplication(p *planner, name string, in applicationEntry) error {
 	row.Maintenance = *cmp.Or(in.Maintenance, &stored.Maintenance)
 	row.Seats = in.Seats != nil && *in.Seats
 	if stored.Seats && in.Seats == nil {
-		p.seatsOmitted = append(p.seatsOmitted, name)
+		p.widens = append(p.widens, api.Widening{Text: "application " + name + ": the file omits seats, which admits users without a " +
+			"license seat; add seats: true to keep them, or false to end them"})
 	}
 
 	if old != nil && v.Access(old) == fsm.AccessGranted && !row.HasSetting(signInAccess) {

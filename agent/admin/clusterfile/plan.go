@@ -29,10 +29,10 @@ type planner struct {
 
 	has map[string]bool // the file's sections
 
-	commands     []fsm.Command
-	warnings     []string
-	endedTokens  []string // the IDs of the tokens that the commands revoke or suspend
-	seatsOmitted []string // see omittedSeats
+	commands    []fsm.Command
+	warnings    []string
+	endedTokens []string       // the IDs of the tokens that the commands revoke or suspend
+	widens      []api.Widening // those that only the file shows, not the two states
 
 	current  object              // the object that is being planned
 	replaced map[object][]string // the fields whose secrets get new values
@@ -96,7 +96,7 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 	p.warnings = append(p.warnings, access.LossWarnings(p.call.Locale(), p.before, after, p.endedTokens...)...)
 	p.warnOfUnusedSecrets()
 
-	widens := slices.Concat(trial.Widenings(), omittedHTTPS(p.before, after), p.omittedSeats())
+	widens := slices.Concat(trial.Widenings(), omittedHTTPS(p.before, after), p.widens)
 	return api.ClusterPlan{Version: p.before.ConfigurationVersion(), Changes: p.changes(after), Widens: widens, Warnings: p.warnings}, nil
 }
 

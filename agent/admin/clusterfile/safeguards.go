@@ -17,15 +17,6 @@ func (p *planner) caution(all []api.Caution) {
 	}
 }
 
-// omittedSeats returns a widening for each application that stops using license seats because its entry does not mention them.
-func (p *planner) omittedSeats() (out []api.Widening) {
-	for _, name := range p.seatsOmitted {
-		out = append(out, api.Widening{Text: fmt.Sprintf("application %s: the file omits seats, which admits users without a license seat; "+
-			"add seats: true to keep them, or false to end them", name)})
-	}
-	return out
-}
-
 // omittedHTTPS returns a widening for each application that the file keeps, and whose HTTPS ends because the file does not mention
 // door.https. Such a file was usually written before HTTPS was turned on. grant.Widened does not compare this setting, because its other
 // callers name what they change.

@@ -160,7 +160,7 @@ func putGrant(v *request, form url.Values) (*pageModel, error) {
 	switch {
 	case (spec.Document == "") == (spec.Path == ""):
 		return nil, &fieldError{"document", v.T("Enter either documents or paths, but not both.")}
-	case len(spec.To) == 0:
+	case len(spec.To) == 0 && v.r.PathValue("grant") == "": // A stored grant may name nobody, and still reserves its path.
 		return nil, &fieldError{"to", v.T("Enter at least one user or group.")}
 	case spec.Path != "":
 		spec.Reach = form.Get("reach")

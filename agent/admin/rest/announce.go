@@ -23,7 +23,11 @@ func WithPreview(r *Route) {
 	WithQuery("preview", "change nothing, and respond only with the cautions")(r)
 }
 
-func (c *Call) isPreview() bool { return c.Request.URL.Query().Has("preview") }
+// isPreview takes an invalid value for true, so that a mistyped preview changes nothing.
+func (c *Call) isPreview() bool {
+	isPreview, err := c.BoolParam("preview")
+	return isPreview || err != nil
+}
 
 // Caution adds consequences of the request's change to the response. A handler must call it before it proposes the change, so that a
 // caller with api.HeaderAsk is asked in time.

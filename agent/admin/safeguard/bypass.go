@@ -63,38 +63,33 @@ func haveServer(v fsm.View, url string, all ...*fsm.Application) bool {
 	return err == nil && (!engine.IsLoopback(u) || slices.ContainsFunc(v.Nodes(), runsAll))
 }
 
-// opens reports whether the change gives the open application a server that the strict one was protecting already.
-func (t Trial) opens(b Bypass) bool {
-	strict, open := t.Before.Application(b.Strict), t.Before.Application(b.Open)
-	return haveServer(t.Before, b.URL, strict) && !haveServer(t.Before, b.URL, strict, open)
-}
-
-// changedBypasses returns the bypasses that the change creates.
-func (t Trial) changedBypasses() []Bypass {
+// newBypasses returns the bypasses that the change creates: as widenings if they open a protected server, and as warnings if a restriction
+// only misses the other application.
+func (t Trial) newBypasses() (opened []api.Widening, missed []api.Caution) {
 	all := Bypasses(t.After)
 	if len(all) == 0 {
-		return nil
+		return nil, nil
 	}
 
 	known := Bypasses(t.Before)
-	return slices.DeleteFunc(all, func(b Bypass) bool { return slices.Contains(known, b) })
-}
-
-func (t Trial) newBypasses() (out []api.Widening) {
-	for _, b := range t.changedBypasses() {
-		if t.opens(b) {
-			out = append(out, api.Widening{Text: b.Text(t.Locale)})
+	for _, b := range all {
+		strict, open := t.Before.Application(b.Strict), t.Before.Application(b.Open)
+		switch {
+		case slices.Contains(known, b):
+		case haveServer(t.Before, b.URL, strict) && !haveServer(t.Before, b.URL, strict, open):
+			opened = append(opened, api.Widening{Text: b.Text(t.Locale)})
+		// To admit a user to both applications, a script has to begin with one of them.
+		case t.writes(b.Open) && !t.writes(b.Strict):
+			opened = append(opened, api.Widening{Text: b.Text(t.Locale), Named: true})
+		default:
+			missed = append(missed, warning(b.Text(t.Locale))...)
 		}
 	}
-	return out
+	return opened, missed
 }
 
-// lateBypasses warns of a restriction that misses another application of the same server. It does not ask, because it opens nothing.
-func (t Trial) lateBypasses() (out []api.Caution) {
-	for _, b := range t.changedBypasses() {
-		if !t.opens(b) {
-			out = append(out, warning(b.Text(t.Locale))...)
-		}
-	}
-	return out
+// writes reports whether the change stores an application that remains, or one of its grants.
+func (t Trial) writes(application string) bool {
+	isWritten := func(g *fsm.Grant) bool { return g.Application == application && t.Before.Grant(g.Name) != g }
+	return t.Before.Application(application) != t.After.Application(application) || slices.ContainsFunc(t.After.Grants(), isWritten)
 }

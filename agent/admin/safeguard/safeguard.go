@@ -35,13 +35,16 @@ func (t Trial) Cautions() (out []api.Caution) {
 			out = append(out, t.removal(old.Name)...)
 		}
 	}
-	return slices.Concat(out, t.providerSwitch(), t.unknownSignInHost(), t.staleSignInHost(), t.uselessRules(), t.lateBypasses(),
+
+	_, bypasses := t.newBypasses()
+	return slices.Concat(out, t.providerSwitch(), t.unknownSignInHost(), t.staleSignInHost(), t.uselessRules(), bypasses,
 		t.InheritedAccess())
 }
 
 // Widenings lists the ways in which the change may admit requests that are refused now; see grant.Widened.
 func (t Trial) Widenings() []api.Widening {
-	return append(grant.Widened(t.Before, t.After), t.newBypasses()...)
+	bypasses, _ := t.newBypasses()
+	return append(grant.Widened(t.Before, t.After), bypasses...)
 }
 
 func warning(text string) []api.Caution { return []api.Caution{{Text: text}} }

@@ -62,6 +62,11 @@ func RefusedToken(l locale.Locale, v fsm.View, k *fsm.UserToken) []api.Caution {
 		return warning(l.T("the token is suspended until user %s is enabled", k.User))
 	}
 
+	if known := grant.ApplicationsOf(v); known.DefaultUnused && k.Application == fsm.DefaultApplication {
+		return warning(l.T("the token opens nothing, because application default has no engine; name its application, which is one of: %s",
+			excerpt.List(known.Named, 10, ", ")))
+	}
+
 	a := v.Application(k.Application)
 	names := grant.NamesIn(v.For(a), func(pattern string) string { return pattern })
 	holder := grant.New(v.Grants(), k.Application, names).Holder(names.User(k.User), grant.MemberOf(k.Groups))

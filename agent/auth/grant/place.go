@@ -157,26 +157,21 @@ func (p Place) LikelyQuery() string {
 	return ""
 }
 
-// IsList reports whether a pattern was meant as several, such as "/hr/*, /pay/*". It would match none of them. The names of documents and
-// folders may contain commas and spaces, so those count only before a path's slash or after a wildcard.
-func (p Place) IsList() bool {
-	pattern := p.Document + p.Path
-	contains := func(part string) bool { return strings.Contains(pattern, part) }
-	if strings.HasPrefix(pattern, "/") {
-		return slices.ContainsFunc([]string{",/", ";/", " /", "*, "}, contains)
-	}
-	return contains("*,")
-}
+// The names of documents and folders may contain commas and spaces, so those make a list, such as "/hr/*, /pay/*", only before a path's
+// slash or after a wildcard. A file such as report.* is no expression, and neither is a name with brackets but without a range.
+var (
+	listOfPaths      = regexp.MustCompile(`^/.*([; ]/|\*, )|,/`)
+	listOfDocuments  = regexp.MustCompile(`^([^/].*)?\*,`)
+	expressionSyntax = regexp.MustCompile(`[|{]|[/(]\.[*+]|\.\+|\[\^|\[[^\]]*(a-z|A-Z|0-9)`)
+)
 
 // ListAdvice explains why a pattern that is a list or a regular expression protects nothing, and what to do instead. It returns "" for
 // other patterns.
 func ListAdvice(p Place) (why, next string) {
-	pattern := p.Document + p.Path
-	contains := func(syntax string) bool { return strings.Contains(pattern, syntax) }
-	switch {
-	case p.IsList() || contains(",/"):
+	switch pattern := p.Document + p.Path; {
+	case listOfPaths.MatchString(pattern) || listOfDocuments.MatchString(pattern):
 		why = fmt.Sprintf("%q looks like a list, but a grant has one pattern", pattern)
-	case slices.ContainsFunc([]string{"/.*", "|", "{"}, contains):
+	case expressionSyntax.MatchString(pattern):
 		why = fmt.Sprintf("%q looks like a regular expression, but only * and ? are wildcards", pattern)
 	default:
 		return "", ""

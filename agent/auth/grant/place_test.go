@@ -34,16 +34,19 @@ func TestOverlapMatchesOnlyWhatBothPatternsDo(t *testing.T) {
 	}
 }
 
-func TestOnlyUnmistakableListsAreLists(t *testing.T) {
+func TestOnlyUnmistakableListsAndExpressionsAreRefused(t *testing.T) {
 	for place, want := range map[Place]bool{
 		{Path: "/hr/*,/pay/*"}: true, {Path: "/hr/*, /pay/*"}: true, {Path: "/hr/* /pay/*"}: true, {Path: "/hr/*;/pay/*"}: true,
 		{Path: "/hr/*, pay/*"}: true, {Document: "hr*, pay*"}: true, {Document: "hr*,pay*"}: true, {Document: "/hr/*, /pay/*"}: true,
+		{Path: "/(fin|legal)/*"}: true, {Path: "/{a,b}/*"}: true, {Path: "/hr/.*"}: true, {Path: "/hr/(.*)"}: true, {Path: "/hr.+"}: true,
+		{Path: "/hr/[a-z]*"}: true, {Path: "/hr/[^/]*"}: true,
 
+		{Path: "/report.*"}: false, {Path: "/.well-known/*"}: false, {Document: "Sales [2029-2030]"}: false, {Document: "C++ (old)"}: false,
 		{Path: "/Pay, 2030/*"}: false, {Path: "/Human Resources/*"}: false, {Path: "/rcs/*,v"}: false, {Path: "/*;jsessionid*"}: false,
 		{Path: "/ends in a space?/*"}: false, {Document: "Sales, North"}: false, {Document: "Sales / North"}: false,
 	} {
-		if got := place.IsList(); got != want {
-			t.Errorf("%+v.IsList() = %t, want %t", place, got, want)
+		if why, _ := ListAdvice(place); (why != "") != want {
+			t.Errorf("ListAdvice(%+v) = %q, want a reason: %t", place, why, want)
 		}
 	}
 }

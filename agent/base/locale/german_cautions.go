@@ -26,6 +26,7 @@ func germanCautions() map[string]string {
 		"so it admits anyone, even without a sign-in":                                                           "Sie lässt alle zu, auch ohne Anmeldung",
 		"so it opens the document, and every address that names no document, to anyone":                         "Sie öffnet das Dokument und jede Adresse, die kein Dokument nennt, für alle",
 		"%s, who can also open every address that names no document":                                            "%s, auch auf jede Adresse, die kein Dokument nennt",
+		"the token opens nothing, because application default has no engine; name its application, which is one of: %s":                   "das Token öffnet nichts, weil die Anwendung default keine Engine hat; nennen Sie eine dieser Anwendungen: %s",
 		"other documents":  "andere Dokumente",
 		"the documents %s": "die Dokumente %s",
 		"%s. Until you add more grants, no one can open %s. Open connections to the application are closed once":                                         "%s. Bis Sie weitere Berechtigungen anlegen, kann niemand %s öffnen. Offene Verbindungen zur Anwendung werden einmal unterbrochen",

@@ -216,11 +216,16 @@ func (j *JoinHandler) checkReplacement(ctx context.Context, old peer.ID, name st
 	}
 
 	// Ask the node itself, because gossip would still report one that was stopped a moment ago.
-	if j.Store.Answering(ctx, []peer.ID{old}) > 0 {
-		return &pki.JoinError{Code: pki.JoinNameTaken, Message: name + " is running, and replacing it would expel it permanently",
-			Next: otherName + "; or, to replace " + name + ", drain and stop it, and join again with the same token"}
+	if j.Store.Answering(ctx, []peer.ID{old}) == 0 {
+		return nil
 	}
-	return nil
+
+	replace := "drain and stop it, and join again with the same token"
+	if len(j.Store.Status().Voters) <= 2 { // Stopping it would cost the quorum that the join needs.
+		replace = "drain it, run usher node remove " + name + ", and join with a token created without --replace"
+	}
+	return &pki.JoinError{Code: pki.JoinNameTaken, Message: name + " is running, and replacing it would expel it permanently",
+		Next: otherName + "; or, to replace " + name + ", " + replace}
 }
 
 func (j *JoinHandler) joinAnswer(r pki.JoinRequest, leaf, ca []byte) pki.JoinAnswer {

@@ -13,7 +13,6 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -128,6 +127,9 @@ func userAdd(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if err := c.ConfirmOlderAgent(); err != nil {
+		return err
+	}
 	password, err := readPassword(c)
 	if err != nil {
 		return err
@@ -212,6 +214,8 @@ func userRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
+	c.WarnOfOlderAgent("leaves the user's grants, role and API tokens in force; check usher grant list and usher token list")
 
 	// The removal itself reports any error.
 	how := api.UserRemoval{KeepAccess: c.CLI.Bool("keep-access"), RevokeTokens: c.CLI.Bool("revoke-tokens")}
@@ -302,11 +306,6 @@ func userTokenCreate(c *command.Call) error {
 	})
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher application list shows the names")
-	}
-	if known := sessions.KnownApplications(c); known.DefaultUnused && t.Application == fsm.DefaultApplication {
-		defer sessions.WarnOfDefault(c, known.Named, func(name string) string {
-			return "usher user-token create " + output.ShellQuote(t.User) + " --application " + name + c.RepeatFlags("group", "note", "ttl")
-		})
 	}
 	return command.EmitToken(c, t, t.ID, c.API.RevokeUserToken, func(o *output.Printer) {
 		o.Line("%s", t.Secret)

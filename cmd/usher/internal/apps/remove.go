@@ -24,6 +24,9 @@ func remove(c *command.Call) error {
 		question = "remove app %s, with its secrets"
 	}
 
+	if !spec.KeepData {
+		c.WarnOfOlderAgent("leaves the app's grants in force for the next app of this name; check usher grant list")
+	}
 	announceStop(c, a)
 	if a.Refresh != nil && !a.Refresh.Newest.IsZero() {
 		archive := output.ShellQuote(api.AppsLibrary + "/" + name + "/" + fsm.OutputFile)

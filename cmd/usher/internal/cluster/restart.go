@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -152,7 +153,7 @@ func checkAudiences(c *command.Call, level uint32) error {
 		return nil
 	}
 
-	settings, err := command.Invoke(c, c.API.Settings)
+	settings, err := command.ListAll(c, c.API.Settings)
 	if err != nil {
 		return err
 	}
@@ -166,8 +167,12 @@ func checkAudiences(c *command.Call, level uint32) error {
 		inherited[s.Key] = s.Value
 	}
 
+	if !sessions.KnownApplications(c).DefaultUnused {
+		applications.Items = append(applications.Items, api.Application{Name: fsm.DefaultApplication})
+	}
+
 	var names []string
-	for _, a := range append(applications.Items, api.Application{Name: fsm.DefaultApplication}) {
+	for _, a := range applications.Items {
 		own := maps.Clone(inherited)
 		maps.Copy(own, a.Settings)
 		if own[string(fsm.UserSource)] == fsm.SourceJWT && own[string(fsm.UserJWTAudience)] == "" {

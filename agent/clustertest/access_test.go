@@ -86,6 +86,13 @@ func (c *teamCluster) consolePage(path string, form url.Values) string {
 	return string(text)
 }
 
+// applyGrant stores a grant with a cluster file, which may name a default application that has no engine.
+func (c *teamCluster) applyGrant(name string, g api.GrantSpec) {
+	file, err := json.Marshal(map[string]any{"grants": map[string]api.GrantSpec{name: g}})
+	testkit.OK(c.T, err)
+	c.succeeds(c.Node(1).API().ApplyCluster(c.T.Context(), api.ClusterApply{File: file}, api.Widen(api.WidenAllow)))
+}
+
 // shuffle replaces the applications' settings, the grants, a rule and the groups. It returns each application's address.
 func (c *teamCluster) shuffle(r *rand.Rand) map[string]string {
 	client, ctx, widen := c.Node(1).API(), c.T.Context(), api.Widen(api.WidenAllow)
@@ -102,7 +109,7 @@ func (c *teamCluster) shuffle(r *rand.Rand) map[string]string {
 		for range 1 + r.IntN(2) {
 			g.To = append(g.To, pick("anyone", "signed-in", "user:ada", "user:ben", "group:staff", "group:staff", "group:board", "group:Board"))
 		}
-		c.succeeds(client.PutGrant(ctx, fmt.Sprint("g", i), g, widen))
+		c.applyGrant(fmt.Sprint("g", i), g)
 	}
 	c.succeeds(client.SetSetting(ctx, "sign_in.access", pick("open", "signed-in", "granted"), widen))
 	c.succeeds(client.PutRule(ctx, "r", api.RuleSpec{Resource: pick("wiki:sales", "sales", "sales"), Condition: "user.name == 'ada'"}, widen))
@@ -230,13 +237,13 @@ func TestUnusedDefaultIsNeverChosenInSilence(t *testing.T) {
 		grant := url.Values{"document": {"sales"}, "to": {"user:ada"}}
 		expect("a grant without an application", c.consolePage("new-grant", grant), "This field is required")
 		grant.Set("document", "wiki:sales")
-		expect("a grant for a key", c.consolePage("new-grant", grant), "--document sales --application wiki")
+		expect("a grant for a key", c.consolePage("new-grant", grant), "first grant of application wiki")
 		rule := url.Values{"name": {"r"}, "action": {"open"}, "resource": {"sales"}, "condition": {"true"}, "priority": {"1"}}
 		expect("a rule", c.consolePage("new-rule", rule), "wiki:sales")
 
 		s, err := n.API().SetSetting(ctx, "sign_in.access", "granted")
 		expect("a cluster-wide setting", fmt.Sprint(s.Warnings, err), "does not reach these applications: other, wiki")
-		c.succeeds(n.API().PutGrant(ctx, "sales", api.GrantSpec{Document: "sales", To: []string{"user:ada"}}))
+		c.applyGrant("sales", api.GrantSpec{Application: "default", Document: "sales", To: []string{"user:ada"}})
 		n.expectWarning("with a grant for default", "grants_no_effect/default", api.SeverityWarning)
 		c.succeeds(n.API().PutGrant(ctx, "key", api.GrantSpec{Application: "wiki", Document: "wiki:sales", To: []string{"user:ada"}}))
 		n.expectWarning("with a grant for a key", "grants_no_effect/wiki", api.SeverityWarning)
@@ -365,8 +372,8 @@ func TestAPIPointsOutInheritedAccessAndListsInOneName(t *testing.T) {
 		client, ctx := c.Node(1).API(), t.Context()
 		for to, want := range map[string]bool{"group:a,group:b": true, "group:cn=a,dc=b": false} {
 			g, err := client.PutGrant(ctx, "hr", api.GrantSpec{Document: "*", To: []string{"user:eve", to}})
-			if err != nil || strings.Contains(fmt.Sprint(g.Warnings), "not a list") != want {
-				t.Errorf("a grant to %s returned %q, %v; want a warning about lists: %t", to, g.Warnings, err, want)
+			if err != nil || strings.Contains(fmt.Sprint(g.Cautions), "not a list") != want {
+				t.Errorf("a grant to %s returned %v, %v; want a warning about lists: %t", to, g.Cautions, err, want)
 			}
 		}
 		for name, want := range map[string][]string{"eve": {"grant hr"}, "ben": nil} {

@@ -108,12 +108,12 @@ func TestMistypedSignInAddressChangesNothing(t *testing.T) {
 		for _, test := range [][2]string{{"admn", "nor an application has the host admn.corp.internal"}, {"admin", "!has the host"}} {
 			used, err := n.API().UseProvider(ctx, "own", api.ProviderUse{URL: "https://" + test[0] + ".corp.internal"})
 			testkit.OK(t, err)
-			expectText(t, test[0], used.Warnings, test[1])
+			expectText(t, test[0], used.Cautions, test[1])
 		}
 
 		setting, err := n.API().SetSetting(ctx, "sign_in.url", "https://admin.crop.internal")
 		testkit.OK(t, err)
-		expectText(t, "the setting", setting.Warnings, "creates a new root for admin.crop.internal")
+		expectText(t, "the setting", setting.Cautions, "creates a new root for admin.crop.internal")
 	})
 }
 

@@ -237,10 +237,8 @@ func TestEngineForAppsServesNoOneUntilAnApplicationClaimsIt(t *testing.T) {
 		c.putSite("wiki", "wiki.example")
 		v.expect("before the claim", "http://node.example:8080/sales/", "404")
 		n.expectWarning("before the claim", "engines_closed", "")
-		g, err := n.API().PutGrant(t.Context(), "reports", api.GrantSpec{Path: "/reports/*", To: []string{"group:finance"}})
-		if err != nil || !strings.Contains(fmt.Sprint(g.Warnings), "protects nothing") {
-			t.Errorf("a grant for default has the warnings %q (%v), want one that it protects nothing", g.Warnings, err)
-		}
+		_, err := n.API().PutGrant(t.Context(), "reports", api.GrantSpec{Path: "/reports/*", To: []string{"group:finance"}})
+		expectText(t, "a grant for default", err, "would protect nothing")
 		c.succeeds(n.API().PutApplication(t.Context(), "apps", siteSpec("apps", "apps.example"), api.Widen(api.WidenNever)))
 		c.Settle()
 		v.expect("after the claim", "http://apps.example:8080/sales/", "200")

@@ -297,7 +297,7 @@ func TestAddedWildcardNamesTheHostsWhoseCertificatesItReplaces(t *testing.T) {
 			file, _ := c.selfSignedPFX("", time.Hour, step.host)
 			added, err := c.Node(1).API().AddCertificate(t.Context(), api.CertificateFiles{Certificate: file})
 			testkit.OK(t, err)
-			if got := strings.Join(added.Warnings, "; "); strings.Contains(got, "certificates of wiki.corp.internal,") != step.warns {
+			if got := fmt.Sprint(added.Cautions); strings.Contains(got, "certificates of wiki.corp.internal,") != step.warns {
 				t.Errorf("the warnings of %s are %q, want one about wiki.corp.internal: %t", step.what, got, step.warns)
 			}
 		}

@@ -212,7 +212,10 @@ func TestAbandonedNodePublishesNothingThatItHadLeft(t *testing.T) {
 				}
 				wantRefusal("it is running")
 				fault.begin(b, n)
-				testkit.OK(t, n.write("notes/budget.txt", "a person's save"))
+				testkit.OK(t, errors.Join(
+					n.write("notes/budget.txt", "a person's save"), n.write("inbox/a/39.csv", "an edit"), n.write("done/10:30.csv", "invalid"),
+					n.write("new.db", "pages"), n.write("new.db-wal", "frames"), moveIfThere(n.documents(), "inbox/a/38.csv", "moved/38.csv"),
+				))
 				time.Sleep(time.Minute)
 				wantRefusal("may still be running")
 				time.Sleep(2 * time.Minute)
@@ -230,7 +233,8 @@ func TestAbandonedNodePublishesNothingThatItHadLeft(t *testing.T) {
 
 				for _, m := range b.Up() {
 					inbox, _ := filepath.Glob(filepath.Join(m.documents(), "inbox/a/*.csv")) // The pattern is valid.
-					if left := m.file("documents/booked.csv") + m.file("documents/notes/budget.txt"); left != "" || len(inbox) != bookings {
+					left := m.file("documents/booked.csv") + m.file("documents/notes/budget.txt") + m.file("documents/moved/38.csv")
+					if left != "" || len(inbox) != bookings {
 						t.Errorf("%s has %q and %d deliveries, want nothing and %d", m.Name, left, len(inbox), bookings)
 					}
 				}
@@ -328,13 +332,16 @@ func TestLastAttemptLeavesABrokenNodeOnceItsGroupIsIdle(t *testing.T) {
 }
 
 func TestAppWaitsForItsNodeOnlyWhileItsJournalIsUnpublished(t *testing.T) {
-	for _, outcome := range []string{"returns", "abandoned", "checkpointed"} {
+	for _, outcome := range []string{"returns", "abandoned", "checkpointed", "brief"} {
 		t.Run(outcome, func(t *testing.T) {
 			withSavingApp(t, func(t *testing.T, s *appDataCluster) {
 				home := s.add(s.Node(1), "x")
 				other, database := s.besides(home), filepath.Join(s.savers[home].data, "sales", "rows.duckdb")
 				testkit.OK(t, errors.Join(os.WriteFile(database, []byte("pages"), 0o600), os.WriteFile(database+".wal", []byte("rows"), 0o600)))
-				time.Sleep(30 * time.Second)
+				time.Sleep(8 * time.Second)
+				if outcome != "brief" {
+					time.Sleep(20 * time.Second)
+				}
 				if outcome == "checkpointed" {
 					testkit.OK(t, errors.Join(os.WriteFile(database, []byte("pages, rows"), 0o600), os.Remove(database+".wal")))
 					time.Sleep(15 * time.Second)
@@ -351,7 +358,7 @@ func TestAppWaitsForItsNodeOnlyWhileItsJournalIsUnpublished(t *testing.T) {
 					}
 				}
 				home.Crash()
-				want("after a crash", outcome != "checkpointed")
+				want("after a crash", outcome == "returns" || outcome == "abandoned")
 
 				switch outcome {
 				case "returns":

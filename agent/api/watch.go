@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -44,11 +45,20 @@ const (
 // corresponding error. To resume without missing changes, set after to the revision of the last event received. Zero starts at the
 // current revision.
 func (c *Client) Events(ctx context.Context, after uint64, each func(Event) error) error {
+	// The agent writes every 15 seconds, so a longer silence means that it hangs or is cut off.
+	stream, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	idle := time.AfterFunc(SnapshotIdle, func() { cancel(context.DeadlineExceeded) })
+	defer idle.Stop()
+
 	q := newQuery(nil)
 	if after > 0 {
 		q.header.Set("Last-Event-ID", strconv.FormatUint(after, 10))
 	}
-	resp, err := c.send(ctx, http.MethodGet, "/v1/events", nil, q)
+	resp, err := c.send(stream, http.MethodGet, "/v1/events", nil, q)
+	if err != nil && ctx.Err() == nil && stream.Err() != nil {
+		return c.unreachable(ctx, context.Cause(stream))
+	}
 	if err != nil {
 		return err
 	}
@@ -56,7 +66,11 @@ func (c *Client) Events(ctx context.Context, after uint64, each func(Event) erro
 	if resp.StatusCode != http.StatusOK {
 		return c.refusal(resp)
 	}
-	err = readEvents(resp.Body, each)
+	err = readEvents(&watched{resp.Body, idle}, func(e Event) error {
+		idle.Stop() // The caller may take long.
+		defer idle.Reset(SnapshotIdle)
+		return each(e)
+	})
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -81,8 +95,8 @@ func readEvents(r io.Reader, each func(Event) error) error {
 			return err
 		}
 	}
-	if err := sc.Err(); err != nil {
-		return fmt.Errorf("read events: %w", err)
+	if errors.Is(sc.Err(), bufio.ErrTooLong) {
+		return fmt.Errorf("read events: %w", sc.Err())
 	}
 	return fmt.Errorf("%w: the event stream ended", ErrUnreachable)
 }

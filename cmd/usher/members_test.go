@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/clustertest"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
 // trio is a cluster of three voters in fake time.
@@ -155,7 +157,7 @@ func TestMembersWatchPrintsEachEventUntilItIsInterrupted(t *testing.T) {
 
 		c.third.Stop()
 		await(10*time.Second, "stopped "+c.third.Name, "quorum_lost")
-		c.second.Stop()
+		c.second.Crash()
 		time.Sleep(5 * time.Second)
 		c.second.Start()
 		c.central.Start()
@@ -211,6 +213,7 @@ func TestDrainForARestartRefusesWhileTheOtherVotersCannotReachEachOther(t *testi
 
 		cut := c.second.Name + " cannot reach " + c.third.Name
 		c.expect(c.central, "node drain --self --until-restart", "would cost the quorum", cut, "exit 1")
+		c.expect(c.central, "node remove "+c.central.Name+" --yes", "cannot all reach each other", "exit 1")
 		c.expect(c.central, "status", "with 1 broken link", "no failure of a voter")
 		c.expect(c.central, "status --voters", "cannot reach each other", "exit 1")
 		c.expect(c.central, "central show", "CANNOT REACH", succeeded)
@@ -248,5 +251,37 @@ func TestSessionCommandsNameANodeThatMayStillHaveSessions(t *testing.T) {
 		c.expect(c.central, "session list", succeeded)
 		c.expect(c.central, "session close 0123abcd", c.third.Name, "exit 4")
 		c.expect(c.central, "session close 0123456789abcdef0123456789abcdef", c.third.Name, "exit 4")
+	})
+}
+
+func TestNodeThatHasStartedWithoutAQuorumShowsNothingAsEmpty(t *testing.T) {
+	inTrio(t, func(c trio) {
+		dir := c.T.TempDir()
+		file, backup := filepath.Join(dir, "hi"), filepath.Join(dir, "backup")
+		commandtest.PutFile(c.T, file, "hello", 0o600)
+		for _, line := range []string{
+			"task add load --document sales --every 1h", "library add docs", "file put " + file + " docs/", "library backup docs " + backup,
+		} {
+			c.expect(c.central, line, succeeded)
+		}
+
+		time.Sleep(time.Minute)
+		c.second.Crash()
+		c.third.Crash()
+		time.Sleep(15 * time.Second)
+		c.expect(c.central, "library backup docs "+backup, "no quorum has confirmed", "exit 3")
+
+		c.central.Stop()
+		c.central.Start()
+		time.Sleep(20 * time.Second)
+		for _, line := range []string{"task list", "task export", "file list docs", "audit list", "library backup docs " + backup + " --yes"} {
+			if out := c.expect(c.central, line, "since it started", "exit 3"); out != "" {
+				c.T.Errorf("usher %s prints %q, want nothing", line, out)
+			}
+		}
+		c.expect(c.central, "library list", "docs", succeeded)
+		if _, err := os.Stat(filepath.Join(backup, "files", "hi")); err != nil {
+			c.T.Errorf("the backup has lost its file: %v", err)
+		}
 	})
 }

@@ -17,7 +17,8 @@ import (
 
 func (h *handlers) tokenRoutes() []rest.Route {
 	return []rest.Route{
-		rest.ListRoute("/v1/join-tokens", fsm.RoleAdmin, "List the join tokens", listJoinTokens, rest.WithTables(fsm.InJoinTokens)),
+		rest.ListRoute("/v1/join-tokens", fsm.RoleAdmin, "List the join tokens", listJoinTokens, rest.WithTables(fsm.InJoinTokens),
+			rest.WithWholeState),
 		rest.WriteRoute(http.MethodPost, "/v1/join-tokens", fsm.KindCreateJoinToken, "Create a join token; its secret is shown once",
 			h.createJoinToken, rest.WithOptionalBody, rest.WithCreated),
 		rest.WriteRoute(http.MethodDelete, "/v1/join-tokens/{id}", fsm.KindRevokeJoinToken, "Revoke a join token", revokeJoinToken),

@@ -30,7 +30,8 @@ func (h *handlers) auditRoutes() []rest.Route {
 	}
 	return []rest.Route{
 		rest.ReadRoute("/v1/audit", fsm.RoleOperator, "List the audit log of requested changes, newest first",
-			listAudit, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages, filters),
+			listAudit, rest.WithTables(fsm.InAudit|fsm.InNodes), rest.WithPages, filters,
+			rest.WithWholeState),
 		rest.RawRoute(http.MethodGet, "/v1/audit/export", fsm.RoleOperator,
 			`Export the audit log as JSON lines, oldest first, with this node's archive; the last line is {"end": REVISION}`, h.exportAudit,
 			rest.WithTables(fsm.InAudit), rest.WithQuery("after", "only rows after this revision"),

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"encoding/binary"
 	"fmt"
 	"hash/fnv"
 	"slices"
@@ -77,8 +78,15 @@ func (h *Service) StatusDigest() uint64 {
 	raft, peers := h.Backend.Raft(), h.Backend.Peers()
 	digest := fnv.New64a()
 	fmt.Fprint(digest, raft.Leader, raft.ContactWithin(electionTime), raft.Voters, peer.Unreachable(peers))
+
+	// Every waiting request computes this, so the part that grows with the cluster avoids fmt.
+	var b []byte
 	for i := range peers {
-		fmt.Fprint(digest, peers[i].ID, peers[i].Boot, peers[i].Status, peers[i].Load.BrokenLinks)
+		b = binary.AppendUvarint(append(append(b[:0], peers[i].ID...), peers[i].Status...), peers[i].Boot)
+		for _, id := range peers[i].Load.BrokenLinks {
+			b = append(b, id...)
+		}
+		digest.Write(b)
 	}
 	return digest.Sum64()
 }

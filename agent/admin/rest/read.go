@@ -69,6 +69,12 @@ func DocumentKey(v fsm.View, name string) string { return document.NamesIn(v).Ke
 // readLocal returns this node's own state, marked as stale.
 func (c *Call) readLocal() (fsm.View, error) {
 	v := c.s.cfg.Backend.View()
+	if v.Cached() && c.Route.wholeState {
+		return fsm.View{}, WithRetry(NewProblem(http.StatusServiceUnavailable, api.CodeNoQuorum,
+			"this node has had no quorum since it started, so it does not know this part of the state",
+			"start a majority of the voters, or ask a node that has kept running"))
+	}
+
 	c.Stale, c.Age = true, c.viewAge(v)
 	return c.authorizeView(v)
 }

@@ -20,6 +20,7 @@ type Route struct {
 	Status int      // HTTP status on success
 
 	Fallback    bool        // without a quorum, the read falls back to stale data
+	wholeState  bool        // it shows tables that a node lacks until it has had a quorum; see fsm.View.Cached
 	anyLevel    bool        // it is served below fsm.StartLevel, although it is no GET
 	conditional bool        // takes If-Match and If-None-Match
 	optional    bool        // the body may be left out
@@ -70,6 +71,9 @@ type Option func(*Route)
 
 // WithFallback lets a read return stale data if there is no quorum.
 func WithFallback(r *Route) { r.Fallback = true }
+
+// WithWholeState makes a stale read fail while the node has only its cached state, in which the route's tables would seem to be empty.
+func WithWholeState(r *Route) { r.wholeState = true }
 
 // WithAnyLevel keeps a route available below fsm.StartLevel, because an operator may need it to let the level rise.
 func WithAnyLevel(r *Route) { r.anyLevel = true }

@@ -44,7 +44,11 @@ type handlers struct {
 // Routes returns the routes of this package.
 func Routes(d Deps) []rest.Route {
 	h := &handlers{Deps: d}
-	return slices.Concat(h.taskRoutes(), h.secretRoutes())
+	routes := h.taskRoutes()
+	for i := range routes {
+		rest.WithWholeState(&routes[i])
+	}
+	return append(routes, h.secretRoutes()...)
 }
 
 func (h *handlers) taskRoutes() []rest.Route {

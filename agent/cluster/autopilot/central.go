@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -62,6 +63,17 @@ func (c *Central) WhyNeeded(ctx context.Context, id peer.ID) string {
 		return v == id || c.Node.View().Node(v) == nil // also skip removed nodes that are still in Raft
 	})
 	voters, alive := len(stay), c.Store.Answering(ctx, stay)
+	links := placement.Quorum{Voters: voters}
+	for _, v := range stay {
+		p := c.Nodes.Peer(v)
+		if p.Status != peer.StatusFailed && p.Status != peer.StatusLeft {
+			links.Up = append(links.Up, v)
+		}
+		for _, other := range p.Load.BrokenLinks {
+			links.Broken = append(links.Broken, [2]peer.ID{v, other})
+		}
+	}
+
 	others := slices.ContainsFunc(c.Node.View().Nodes(), func(n *fsm.Node) bool { return n.ID != id && isServer(n) })
 	switch {
 	case voters == 0 && others:
@@ -72,6 +84,9 @@ func (c *Central) WhyNeeded(ctx context.Context, id peer.ID) string {
 	case alive <= voters/2:
 		return fmt.Sprintf("without this node only %d of %d voters would be alive, so the cluster would lose its quorum and could "+
 			"not accept changes: first start the other voters, or remove those that are lost", alive, voters)
+	case len(links.Broken) > 0 && !links.Holds():
+		return "without this node the other voters would have no quorum, because they cannot all reach each other: first repair the " +
+			"links that usher central show names"
 	}
 	return ""
 }

@@ -18,7 +18,10 @@ func unhealthy(s api.Status, votersOnly bool) error {
 	const next = "usher status shows the details"
 	voters := fmt.Sprintf("%d of %d voters reachable", s.Servers.Reachable, s.Servers.Voters)
 	switch {
-	case !s.Quorum || s.Stale: // A node believes in its central node for a moment after that has gone.
+	// A node believes in its central node for a moment after that has gone, and gossip notices failures later still.
+	case (!s.Quorum || s.Stale) && s.Servers.Reachable > s.Servers.Voters/2:
+		return command.NewFailure(command.ExitNoQuorum, errors.New("no quorum: this node has no contact with a central node"), next)
+	case !s.Quorum || s.Stale:
 		return command.NewFailure(command.ExitNoQuorum, errors.New("no quorum: "+voters), next)
 	case votersOnly && s.Servers.Reachable < s.Servers.Voters:
 		return command.Failed(next, "only %s", voters)

@@ -57,14 +57,13 @@ func (m *membership) advance(s api.Status, nodes []api.Node) (events []memberEve
 
 	// Neither an ordinary election nor the agent's own start is a lost quorum.
 	isLost := !s.Starting && slices.ContainsFunc(s.Alarms, func(w api.Warning) bool { return w.Code == api.WarnNoQuorum })
-	voters := fmt.Sprintf("%d of %d voters reachable", s.Servers.Reachable, s.Servers.Voters)
 	switch {
 	case m.quorum && isLost:
 		m.quorum = false
 		events = append(events, memberEvent{Event: "quorum_lost", Text: "the quorum is lost"})
 	case !m.quorum && s.Quorum:
 		m.quorum = true
-		events = append(events, memberEvent{Event: "quorum_regained", Text: "the quorum is regained: " + voters})
+		events = append(events, memberEvent{Event: "quorum_regained", Text: "the quorum is regained"})
 	}
 
 	if s.Central != nil && (s.Central.ID != m.central || s.Raft.Term != m.term) {
@@ -82,6 +81,8 @@ func nodeEvents(old, n api.Node) (events []memberEvent) {
 	}
 
 	switch {
+	case n.Status == old.Status && n.Boot > old.Boot && n.Status == peer.StatusAlive && old.Boot > 0: // No one has missed it.
+		add("restarted", "has restarted")
 	case n.Status == old.Status:
 	case n.Status == peer.StatusSuspect:
 		add("suspected", "is suspected")
@@ -113,6 +114,8 @@ func watchMembers(c *command.Call) error {
 			return command.Usage("omit --"+name, "--watch shows the events of all nodes, one on each line")
 		}
 	}
+
+	c.WarnOfOlderAgent("reports a failure or an election only with the next change of a node's state")
 
 	w := &memberWatch{c: c}
 	for {

@@ -198,6 +198,12 @@ func consistentListing(c *command.Call, name string, opts ...api.Option) (api.Li
 		if err != nil {
 			return before, nil, err
 		}
+
+		// A backup deletes what the listing lacks, and a node without a quorum may not know the newest files.
+		if files.Stale {
+			return before, nil, command.NewFailure(command.ExitNoQuorum, errors.New("no quorum has confirmed the files of library "+name),
+				"try again when usher status shows a quorum; nothing was changed")
+		}
 		if after, err := command.InvokeWith(c, c.API.Library, name); err != nil || after.Latest == before.Latest {
 			return after, files.Items, err
 		}

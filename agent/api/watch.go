@@ -28,10 +28,11 @@ func Watch[T interface{ AtRevision() uint64 }](
 		}
 
 		// A read that returns early with the same revision has news from gossip.
-		last, began := v.AtRevision(), time.Time{}
-		for ok := true; ok; ok = err == nil && v.AtRevision() <= last && time.Since(began) >= watchWait {
-			began = time.Now()
+		last := v.AtRevision()
+		for isQuiet := true; isQuiet; {
+			began := time.Now()
 			v, err = list(ctx, append(opts[:len(opts):len(opts)], WaitIndex(last, watchWait))...)
+			isQuiet = err == nil && v.AtRevision() <= last && time.Since(began) >= watchWait
 		}
 	}
 }

@@ -404,7 +404,7 @@ func testRest() fakeAPI {
 			}, Totals: &api.Totals{Rows: 2, All: 2, States: map[string]int{"default": 1, "grafana": 1}},
 		},
 		"GET /v1/grants/finance": grant,
-		"GET /v1/users":          api.List[api.User]{Items: []api.User{ada, api.User{Name: "ben", By: "local:root", At: ada.At, Disabled: true}}},
+		"GET /v1/users":          api.List[api.User]{Items: []api.User{ada, {Name: "ben", By: "local:root", At: ada.At, Disabled: true}}},
 		"GET /v1/users/ada":      ada,
 		"GET /v1/engines": api.List[api.Engine]{
 			Items: append(testNode("bi1", 41, 0, 0).Engines, api.Engine{Name: "qvs", Node: bi2}),

@@ -561,7 +561,7 @@ team() {
   follow serve/sign-in 'Check and change grants'
   expect "the removed grant admits no one" shows 'who can open ...: no one'
   expect "not even a member" soon gets ada https://apps.corp.internal/finance2026/ 403
-  run_command 'sudo usher grant add --document sales --to user:eve' 'who can open sales in application apps: group:sales, user:eve'
+  run_command 'sudo usher grant add --application apps --document sales --to user:eve' 'who can open ...: group:sales, user:eve'
   expect "there is no warning" soon quiet
 }
 

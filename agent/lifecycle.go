@@ -71,6 +71,7 @@ func (a *Agent) wait(ctx context.Context, fatal <-chan error, exit <-chan struct
 	for _, g := range groups {
 		defer context.AfterFunc(g.Context(), func() { failed <- context.Cause(g.Context()) })()
 	}
+
 	for {
 		v := a.node.View()
 		if v.Removed(a.node.Self) {

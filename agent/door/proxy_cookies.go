@@ -150,7 +150,8 @@ func (sc *sessionCookies) bind(h http.Header, b balancer.Binding) {
 // update sets a cookie unless the browser already has an equivalent one. It reports whether it set the cookie.
 func (sc *sessionCookies) update(h http.Header, name string, t cookie.Token) bool {
 	old, ok := sc.find(name)
-	if ok && old.Session == t.Session && old.Engine == t.Engine && old.Moves == t.Moves && !old.Lacks(t.User) {
+	isSamePlace := old.Session == t.Session && old.Engine == t.Engine && old.Moves == t.Moves
+	if ok && isSamePlace && !old.Lacks(t.User) {
 		return false
 	}
 	value, err := sc.x.d.sealer.Seal(name, t)

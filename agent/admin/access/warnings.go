@@ -41,6 +41,7 @@ func grantWarnings(v fsm.View, s *site, g *fsm.Grant) []string {
 	if why := grant.PublicOnly(v, a); why != "" {
 		out = append(out, why+"; "+publicOnlyAdvice(v, a))
 	}
+
 	for _, o := range grant.Overreaches(v) {
 		if o.Grant == g.Name {
 			out = append(out, o.Text+"; "+o.Next)
@@ -226,6 +227,7 @@ func Warnings(s overview.State) []api.Warning {
 		}
 		out = append(out, overview.NewWarning(code, object(name), l.Text, next, actions...))
 	}
+
 	for _, a := range s.View.ApplicationsAndDefault() {
 		name := fsm.ApplicationName(a)
 		if reasons := UselessGrants(s.View, name); len(reasons) > 0 {
@@ -239,6 +241,7 @@ func Warnings(s overview.State) []api.Warning {
 	for _, o := range grant.Overreaches(s.View) {
 		out = append(out, overview.NewWarning(api.WarnGrantReach, api.WarningObject{Kind: "grant", Name: o.Grant}, o.Text, o.Next))
 	}
+
 	for _, b := range safeguard.Bypasses(s.View) {
 		w := overview.NewWarning(api.WarnGrantsBypassed, object(b.Open), b.Text(locale.Locale{}),
 			"give one application the hosts of both, or restrict both alike; if the server keeps its sites apart, acknowledge this",
@@ -246,6 +249,7 @@ func Warnings(s overview.State) []api.Warning {
 		w.ID += "/" + b.Strict
 		out = append(out, w)
 	}
+
 	if why := ClosedEngines(s); why != "" {
 		out = append(out, overview.ClusterWarning(api.WarnEnginesClosed, ClosedAdvice, "%s", why)...)
 		out[len(out)-1].Actions = []api.Action{{Command: "setting unset", Name: fsm.SettingClosed}}

@@ -37,7 +37,8 @@ func (h *handlers) abandonWork(c *rest.Call, n *fsm.Node, reason string) (api.No
 	// Without an interruption, the order would cover none of the runs that are about to be declared lost.
 	for _, o := range v.RunsOn(n.ID) {
 		t := v.Task(o.Task)
-		if len(interruptions) == 0 && o.State == fsm.OccurrenceStarted && t != nil && v.HasGroup(t) {
+		isDirect := t != nil && v.HasGroup(t)
+		if len(interruptions) == 0 && o.State == fsm.OccurrenceStarted && isDirect {
 			return api.Node{}, rest.NewProblem(http.StatusConflict, api.CodeConflict,
 				fmt.Sprintf("cannot abandon the work of node %s yet, because task %s may still be running there", n.Name, o.Task),
 				"try again after "+o.LostAt(true).Time().UTC().Format(time.RFC3339))

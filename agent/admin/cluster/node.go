@@ -108,8 +108,9 @@ func nodeFilter(status, role, tags string) (func(api.Node) bool, error) {
 
 	return func(n api.Node) bool {
 		hasRole := role == "" || role == n.Role || role == "voter" && n.Voter
+		hasStatus := status == "" || status == string(n.Status)
 		lacks := func(tag string) bool { return tag != "" && !slices.Contains(n.Tags, tag) }
-		return hasRole && (status == "" || status == string(n.Status)) && !slices.ContainsFunc(strings.Split(tags, ","), lacks)
+		return hasRole && hasStatus && !slices.ContainsFunc(strings.Split(tags, ","), lacks)
 	}, nil
 }
 

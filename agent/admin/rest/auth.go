@@ -240,7 +240,11 @@ func (k *tokenCache) add(sum [sha256.Size]byte, p TokenProof) {
 
 // TokenValid reports whether a token exists, is not suspended, and has neither expired nor been revoked.
 func TokenValid(row *fsm.Token, now time.Time) bool {
-	return row != nil && row.Revoked == 0 && row.SuspendedWith == 0 && (row.Expires == 0 || fsm.StampOf(now) < row.Expires)
+	if row == nil {
+		return false
+	}
+	hasExpired := row.Expires != 0 && fsm.StampOf(now) >= row.Expires
+	return row.Revoked == 0 && row.SuspendedWith == 0 && !hasExpired
 }
 
 // Unauthenticated returns the problem for missing or invalid credentials (401).

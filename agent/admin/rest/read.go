@@ -180,9 +180,13 @@ func (c *Call) waitForChange(after uint64, wait time.Duration) (news bool, err e
 	end := time.Now().Add(wait)
 	for seen := after; ; {
 		changed, err := c.waitForTables(c.Route.tables|signInTables, seen, time.Until(end))
-		v := c.s.cfg.Backend.View()
-		if err != nil || !changed || v.LastChange(c.Route.tables) > after || c.hasNewStatus() {
+		if err != nil || !changed {
 			return changed, err
+		}
+
+		v := c.s.cfg.Backend.View()
+		if v.LastChange(c.Route.tables) > after || c.hasNewStatus() {
+			return true, nil
 		}
 		if err := c.Caller.CheckStillValid(v, c.Now()); err != nil {
 			return false, err

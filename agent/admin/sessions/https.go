@@ -93,6 +93,7 @@ func HTTPSWarnings(tlsPort int) func(overview.State) []api.Warning {
 				}
 				out = append(out, w)
 			}
+
 			turnOn := "run usher application set " + a.Name + " --https"
 			edit := api.Action{Command: "application set", Name: a.Name}
 			useProvider := api.Action{Command: "provider use", Name: fsm.SignInProvider.In(v)}
@@ -111,6 +112,7 @@ func HTTPSWarnings(tlsPort int) func(overview.State) []api.Warning {
 				warn(api.WarnSignInUnreachable, false, "users of application "+a.Name+" cannot sign in through an edge, because "+
 					"sign_in.url is the console's host", "choose another host with usher provider use NAME --url https://HOST", useProvider)
 			}
+
 			if tlsPort == 0 && v.HTTPSPending(a) {
 				warn(api.WarnHTTPSPending, fsm.UserSource.In(v.For(a)) == fsm.SourceSignIn,
 					"application "+a.Name+" stays on plain HTTP until its hosts have certificates",

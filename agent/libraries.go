@@ -83,7 +83,8 @@ func runFiles(files *library.Libraries) func(context.Context, scheduler.Job) (sc
 		}
 		run, err := files.BeginRun(ctx, library.RunConfig{
 			Task: j.Task, Fence: j.Fence, Writes: j.Files.Writes, Reads: j.Files.Reads, Earlier: j.Earlier, Dependent: j.Dependent,
-			Program: j.Action == fsm.ActionExec, Direct: j.Files.SaysDirect, Patience: j.Patience,
+			Program: j.Action == fsm.ActionExec, Direct: j.Files.Direct, SaysDirect: j.Files.SaysDirect,
+			Patience: j.Patience,
 		})
 		if run == nil || err != nil {
 			return nil, err // avoid a non-nil interface that holds a nil *library.Run

@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -190,12 +191,19 @@ func withLastConfirmed(retained, all []Version) []Version {
 	return withVersion(retained, all, slices.IndexFunc(all, func(v Version) bool { return !v.Provisional && v.Revision < all[first].Revision }))
 }
 
-// writesUndeclared reports whether a task may write files in a node's folders that it has not declared.
+// writesUndeclared reports whether a task may write files in a node's folders that a failure does not take back.
 func (t *tx) writesUndeclared(task string) bool {
 	row := get[*Task](t.txn, tableTasks, task)
 	files := t.taskFiles(task)
 	namesNoFiles := files == nil || len(files.Writes) == 0 || writesDirect(files.Writes)
-	return row != nil && row.Action != ActionHTTP && namesNoFiles
+
+	// From this level on, nothing takes back what a failed run has written to the paths that it declares in a writable library.
+	isShared := !namesNoFiles && levelIn(t.txn) >= LevelInterruptions && slices.ContainsFunc(files.Writes, func(pattern string) bool {
+		name, _, isPath := strings.Cut(pattern, "/")
+		l := get[*Library](t.txn, tableLibraries, name)
+		return isPath && l != nil && l.Mode == ModeFolder
+	})
+	return row != nil && (row.Action != ActionHTTP && namesNoFiles || isShared)
 }
 
 // unsuccessfulAttempts returns the attempts of some runs on a node that may write undeclared files and have not succeeded, or not yet.

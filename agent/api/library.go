@@ -96,7 +96,7 @@ const (
 	WarnLibraryUnpublished = "library_unpublished" // a replica's folder has changes that other nodes do not get
 	WarnLibraryBehind      = "library_behind"      // a replica does not get the changes of other nodes
 	WarnLibrarySetAside    = "library_set_aside"   // saved files were set aside after a conflict
-	WarnLibraryEmptied     = "library_emptied"     // most files were deleted during a program that does not say how it writes
+	WarnLibraryEmptied     = "library_emptied"     // most files were deleted during a run whose task does not say that it is direct
 	WarnLibraryOldInput    = "library_old_input"   // a run began although its node lacked current files
 )
 

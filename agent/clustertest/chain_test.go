@@ -188,65 +188,17 @@ func TestChainWaitsForHeldBackDeletionsAndSaysSo(t *testing.T) {
 				}
 				warnings, err := client.Warnings(t.Context())
 				testkit.OK(t, err)
-				texts := map[string]string{"the run": o.Waits, "the warning": fmt.Sprint(warnings.Items)}
+				texts := map[string]string{"the warning": fmt.Sprint(warnings.Items)}
 				if test.attempt > 1 && !test.firstFails {
 					texts["the failed attempt"] = o.History[0].Error
 				}
 				for what, text := range texts {
-					if !strings.Contains(text, "files are gone") || !strings.Contains(text, "library confirm") || !strings.Contains(text, "--writes") {
-						t.Errorf("%s says %q, want the deletions, library confirm and --writes", what, text)
+					if !strings.Contains(text, "library confirm") {
+						t.Errorf("%s says %q, want library confirm", what, text)
 					}
 				}
 
 				testkit.OK(t, client.ConfirmFolder(t.Context(), "documents", api.ConfirmSpec{}))
-				w.Eventually(time.Minute, "the report", func() bool { return reports.Load() == 1 })
-			})
-		})
-	}
-}
-
-func TestChainWaitsForDeletionsThatWereHeldBackBeforeARestart(t *testing.T) {
-	t.Parallel()
-	for name, test := range map[string]struct {
-		byTask  bool
-		reports int64
-	}{"deleted by a failed run": {true, 0}, "deleted by a user": {false, 1}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				var reports atomic.Int64
-				remove := func(n *Node) error { return os.RemoveAll(filepath.Join(n.Config.Library.Dir, "documents", "parts")) }
-				w := newReloadCluster(t, 1, func(n *Node, q engine.ReloadRequest) error {
-					if q.Task == "report" {
-						reports.Add(1)
-						return nil
-					}
-					return remove(n)
-				})
-				w.makeWritable(0)
-				n := w.Node(1)
-				for i := range 25 {
-					testkit.OK(t, n.write(fmt.Sprint("parts/", i), "old"))
-				}
-				time.Sleep(20 * time.Second)
-				w.task("load", api.TaskSpec{Document: "a", Attempts: 1})
-				w.task("report", api.TaskSpec{Document: "b", Triggers: []string{"after load"}})
-				if test.byTask {
-					w.succeeds(n.API().RunTask(t.Context(), "load"))
-				} else {
-					testkit.OK(t, remove(n))
-				}
-				time.Sleep(7 * time.Minute)
-				n.Stop()
-				n.Start()
-				n.WaitReady()
-				time.Sleep(time.Minute)
-
-				w.succeeds(n.API().RunTask(t.Context(), "load"))
-				if time.Sleep(time.Minute); reports.Load() != test.reports {
-					t.Fatalf("%d reports ran before the confirmation, want %d", reports.Load(), test.reports)
-				}
-				testkit.OK(t, n.API().ConfirmFolder(t.Context(), "documents", api.ConfirmSpec{}))
 				w.Eventually(time.Minute, "the report", func() bool { return reports.Load() == 1 })
 			})
 		})

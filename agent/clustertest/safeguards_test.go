@@ -172,7 +172,7 @@ func otherSafeguards() map[string]safeguardCase {
 		"it is put on standby":             {nil, "POST /v1/nodes/n1/standby {}", warns, "until one is active: wiki"},
 		"the last engine is drained":       {nil, "POST /v1/engines/n1/builtin/drain {}", warns, "until one is active: wiki"},
 		"a required license is removed":    {givenLicense, "DELETE /v1/license", warns, "new sessions will be refused"},
-		"a program holds back saves":       {givenShare, `PUT /v1/tasks/load {"program": "load", "every": "1h"}`, warns, "holds back people's changes"},
+		"a program joins the group":        {givenShare, `PUT /v1/tasks/load {"program": "load", "every": "1h"}`, warns, "shares one node"},
 	}
 }
 

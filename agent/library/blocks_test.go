@@ -179,9 +179,9 @@ func TestLargeFileThatWasOnlyTouchedLeavesNoCopy(t *testing.T) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		is, _ := c.View().File(r.id, "file").Present()
-		if len(r.changes.pending) > 0 || is.Since != before || len(copies) > 0 || err != nil {
-			t.Errorf("after touch, %q is pending, the content is from revision %d and incoming has %v, %v; want nothing, %d and nothing",
-				r.changes.pending, is.Since, copies, err, before)
+		if len(r.changes.byPath) > 0 || is.Since != before || len(copies) > 0 || err != nil {
+			t.Errorf("after touch, %v is pending, the content is from revision %d and incoming has %v, %v; want nothing, %d and nothing",
+				r.changes.byPath, is.Since, copies, err, before)
 		}
 	})
 }

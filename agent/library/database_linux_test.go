@@ -141,7 +141,8 @@ func TestTaskRunCannotPublishAnIncompleteDatabase(t *testing.T) {
 		{"the agent stops", "first", "-wal", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			inBothModes(t, func(t *testing.T, a, b *machine) {
+			withOutputLibrary(t, func(t *testing.T, a, b *machine) {
+				b.change("a.db", "first")
 				run, err := a.BeginRun(t.Context(), RunConfig{Task: "t", Fence: a.c.View().Revision(), Writes: []string{"documents/*"}})
 				testkit.OK(t, err)
 				a.tick()

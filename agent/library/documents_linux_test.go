@@ -238,6 +238,9 @@ func TestAppsDataIsNeverTheOutputOfARun(t *testing.T) {
 			a.cfg.AppData = func() string { return library }
 			run, err := a.beginRun(RunConfig{Reads: []string{"documents"}})
 			testkit.OK(t, err)
+			if run == nil && !fails { // It has nothing to wait for.
+				return
+			}
 			defer run.Close(false)
 			a.write("app/a.db-wal", "a commit")
 			if _, err = run.Flush(t.Context(), true, true); (err != nil) != fails {

@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -143,9 +141,6 @@ func (c *cluster) machine(i int) *machine {
 	return &machine{c: c, i: i, dir: filepath.Join(dir, "documents"), host: c.net.Host(fmt.Sprintf("n%d", i), ipOf(i))}
 }
 
-// personsBit in a file's mode stands for another owner, which only root could set. An owner also survives edits and renames.
-const personsBit = 0o001
-
 // start runs the node's libraries on a state, until stop or the end of the test.
 func (m *machine) start(state node.State) {
 	t := m.c.t
@@ -193,7 +188,6 @@ func (m *machine) start(state node.State) {
 	})
 	testkit.OK(t, err)
 	m.cfg.space = m.space
-	m.cfg.otherOwner = func(info fs.FileInfo) bool { return runtime.GOOS != "windows" && info.Mode()&personsBit != 0 }
 	if m.opening != nil {
 		m.openFolder = func(cfg folder.Config) (*folder.Folder, error) {
 			m.opening(cfg)

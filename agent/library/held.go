@@ -19,7 +19,8 @@ type HeldFile struct {
 	Node peer.ID `json:"-"`
 	Path string  `json:"path"`
 	Task string  `json:"task"`
-	// Revision is that of the version which the node does not install. It is zero for a local change that the node does not publish.
+	// Revision is that of the version which the node does not install. It is zero for a local change that a node of an
+	// earlier release does not publish.
 	Revision uint64 `json:"revision,omitempty"`
 }
 
@@ -65,11 +66,6 @@ func (r *replica) heldAt(ctx context.Context, revision uint64) (out []HeldFile) 
 		task := r.writerOf(change[i].Path)
 		for _, p := range change {
 			out = append(out, HeldFile{Path: p.Path, Task: task, Revision: p.Revision})
-		}
-	}
-	for path, u := range r.changes.byPath {
-		if task := cmp.Or(u.heldFor, r.writerOf(path)); u.waits && task != "" {
-			out = append(out, HeldFile{Path: path, Task: task})
 		}
 	}
 	slices.SortFunc(out, func(a, b HeldFile) int {

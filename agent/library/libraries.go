@@ -56,7 +56,6 @@ type Config struct {
 	writers func(*os.File) folder.Writers      // test hook; see folder.Config.Writers
 	space   func(string) (int64, int64, error) // test hook; see folder.Config.Space
 
-	otherOwner func(fs.FileInfo) bool // test hook; see folder.Config.OtherOwner
 }
 
 // Libraries manages this node's replicas. It is safe for concurrent use.
@@ -70,7 +69,6 @@ type Libraries struct {
 	mu       sync.Mutex
 	replicas map[uint64]*replica // by library ID
 	adopt    map[uint64]bool     // by library ID: an operator has confirmed that the refused folder may be used
-	turns    map[*Run]bool       // the runs that have passed awaitTurn, and whether each writes freely
 
 	memory sync.Mutex // held while Config.Memory is written
 	disks  map[uint64]folder.Disk
@@ -80,7 +78,7 @@ type Libraries struct {
 func Open(cfg Config) (*Libraries, error) {
 	l := &Libraries{
 		cfg: cfg, client: newClient(cfg.Dial), metrics: newMetrics(cfg.Registerer), openFolder: folder.Open,
-		replicas: map[uint64]*replica{}, disks: map[uint64]folder.Disk{}, adopt: map[uint64]bool{}, turns: map[*Run]bool{},
+		replicas: map[uint64]*replica{}, disks: map[uint64]folder.Disk{}, adopt: map[uint64]bool{},
 	}
 	b, err := os.ReadFile(cfg.Memory)
 	if errors.Is(err, fs.ErrNotExist) {

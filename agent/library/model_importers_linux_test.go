@@ -109,7 +109,7 @@ func (m *importModel) round(deliveries int, end string) {
 
 func (m *importModel) begin(n *machine) *Run {
 	m.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1}) // Each run needs its own revision.
-	run, err := n.beginRun(RunConfig{Program: true, Direct: m.direct})
+	run, err := n.beginRun(RunConfig{Program: true, Direct: true, SaysDirect: m.direct})
 	testkit.OK(m.t, err)
 	return run
 }

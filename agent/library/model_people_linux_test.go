@@ -21,17 +21,12 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// saveAsPerson writes a file as a user other than the agent's. See personsBit.
+// saveAsPerson writes a file below a directory.
 func saveAsPerson(t *testing.T, dir, path, text string) {
 	t.Helper()
 	name := filepath.Join(dir, path)
-	_, err := os.Stat(name)
-	isNew := errors.Is(err, fs.ErrNotExist)
 	testkit.OK(t, os.MkdirAll(filepath.Dir(name), 0o755))
 	testkit.OK(t, os.WriteFile(name, []byte(text), 0o644))
-	if isNew {
-		testkit.OK(t, os.Chmod(name, 0o644|personsBit))
-	}
 }
 
 // textsIn returns the text of each file below dir, by path.
@@ -68,35 +63,32 @@ func isRetried(err error) bool {
 	return err != nil && !(errors.As(err, &fault) && fault.Permanent())
 }
 
-// Random scripts run as programs, and on a plain directory. A person saves, edits and uploads meanwhile. The test checks that:
+// Random scripts run as programs, and on a plain directory. A person uploads meanwhile. The test checks that:
 //
 //   - a run that succeeds leaves the same files as the plain directory;
-//   - after a failure, the library has the person's new files and uploads, and nothing of the script;
+//   - after a failure, the library has the person's uploads, and nothing of the script;
 //   - whatever else the folder held when the program ended is at a place that the run's output names;
 //   - no program that has succeeded is retried.
 func TestRunsBesideAPersonLoseNothingThatOneDirectoryKeeps(t *testing.T) {
 	testtier.Cluster(t, "takes more than a second")
-	for _, mode := range []string{fsm.ModePublish, fsm.ModeFolder} {
-		for seed := range uint64(testtier.Size(2, 40)) {
-			t.Run(fmt.Sprint(mode, "/", seed), func(t *testing.T) {
-				inBubble(t, func(t *testing.T) {
-					c, all := sharedCluster(t, 2)
-					m := &peopleModel{t: t, rng: rand.New(rand.NewPCG(seed, 1)), shared: mode == fsm.ModeFolder}
-					for i := range 14 {
-						c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: mode, Copies: 2, Least: 1}) // Each run needs its own revision.
-						sleepAndSettle(20 * time.Second)
-						m.round(all[i%2], all[1-i%2])
-					}
-				})
+	for seed := range uint64(testtier.Size(2, 40)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c, all := sharedCluster(t, 2)
+				m := &peopleModel{t: t, rng: rand.New(rand.NewPCG(seed, 1))}
+				for i := range 14 {
+					c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModePublish, Copies: 2, Least: 1}) // Each run needs its own revision.
+					sleepAndSettle(20 * time.Second)
+					m.round(all[i%2], all[1-i%2])
+				}
 			})
-		}
+		})
 	}
 }
 
 type peopleModel struct {
 	t      *testing.T
 	rng    *rand.Rand
-	shared bool
 	script []string
 
 	// These fields describe the current round.
@@ -155,7 +147,7 @@ func (m *peopleModel) round(here, other *machine) {
 	}
 }
 
-// scriptStep makes one change as the program. It does not edit or move the person's new files, because that keeps their owner.
+// scriptStep makes one change as the program. It does not edit or move the person's new files, which would be a conflict.
 func (m *peopleModel) scriptStep(before map[string]string) {
 	tree := treeAt(m.t, m.here.dir)
 	name, step := randomStep(m.rng, tree)
@@ -183,33 +175,20 @@ func (m *peopleModel) personStep(before map[string]string) {
 		_, err := os.Stat(m.here.at(path))
 		return err != nil && !errors.Is(err, fs.ErrNotExist)
 	}
-	how := "upload"
-	if m.shared {
-		how = pick(m.rng, "upload", "save", "save", "save elsewhere", "edit")
-	}
-	if how == "edit" || how == "upload" && m.rng.IntN(3) == 0 {
+	if m.rng.IntN(3) == 0 {
 		if path = old; !oldIsThere {
 			return
 		}
-		m.overwrote = m.overwrote || how == "upload"
+		m.overwrote = true
 	}
 	if _, taken := m.published["out/in"]; taken || isBlocked(path) {
 		return
 	}
-	m.script = append(m.script, "a person: "+how+" "+path)
+	m.script = append(m.script, "a person uploads "+path)
 	saveAsPerson(m.t, m.plain, path, text)
-	switch how {
-	case "upload":
-		_, err := m.other.publish(path, text)
-		testkit.OK(m.t, err)
-	case "save elsewhere":
-		saveAsPerson(m.t, m.other.dir, path, text)
-	default:
-		saveAsPerson(m.t, m.here.dir, path, text)
-	}
-	if sleepAndSettle(6 * time.Second); how == "edit" {
-		return
-	}
+	_, err := m.other.publish(path, text)
+	testkit.OK(m.t, err)
+	sleepAndSettle(6 * time.Second)
 	m.published[path] = text
 	if path != old && (m.here.file(path) != text || m.other.file(path) != text) {
 		m.failf("during the run, the nodes have %q and %q in the new file, want %q", m.here.file(path), m.other.file(path), text)

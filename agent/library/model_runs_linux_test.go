@@ -85,12 +85,10 @@ func randomStep(rng *rand.Rand, tree map[string]string) (string, func(*os.Root))
 
 // Random scripts run on a plain directory, and as tasks on alternating nodes. A script whose run fails is left out on the plain directory.
 func TestRunsOnAlternatingNodesLeaveTheSameTreeAsOneDirectory(t *testing.T) {
-	for _, mode := range []string{fsm.ModePublish, fsm.ModeFolder} {
-		for seed := range uint64(testtier.Size(2, 60)) {
-			t.Run(fmt.Sprint(mode, "/", seed), func(t *testing.T) {
-				inBubble(t, func(t *testing.T) { compareRuns(t, mode, rand.New(rand.NewPCG(seed, 0))) })
-			})
-		}
+	for seed := range uint64(testtier.Size(2, 60)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inBubble(t, func(t *testing.T) { compareRuns(t, fsm.ModePublish, rand.New(rand.NewPCG(seed, 0))) })
+		})
 	}
 }
 

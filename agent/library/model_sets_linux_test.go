@@ -2,11 +2,9 @@ package library
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -19,12 +17,11 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// The data set in the directory sales is replaced again and again, by uploads, by runs with and without declared files, and by a person
-// during a run, while disks fill up and agents stop. The test checks that:
+// The data set in the directory sales is replaced again and again, by uploads and by runs that declare it, while disks fill up and agents
+// stop. In a writable library, only uploads replace it. The test checks that:
 //
 //   - a node that is not writing the set has exactly one whole generation of it, whenever a reader could look;
 //   - a node that cannot get a generation says so, and still receives unrelated files;
-//   - the deletion guard holds back all of a replacement, and does not concern a run that declares its files;
 //   - a run succeeds only if its generation is published, and a dependent run reads that generation or does not begin.
 func TestRandomReplacementsOfADataSetAreWhole(t *testing.T) {
 	for seed := range testtier.Size[uint64](4, 60) {
@@ -46,21 +43,16 @@ func TestDataSetStaysWhole(t *testing.T) {
 		shared bool
 		round  setRound
 	}{
-		"an upload while a disk is full":    {false, setRound{how: byUpload, files: 4, full: true}},
-		"a restart while a disk is full":    {true, setRound{how: byDeclaredRun, files: 4, full: true, restart: true}},
-		"a run below the guard's threshold": {true, setRound{how: byPlainRun, files: 4, pause: 3 * time.Second}},
-		"a confirmed mass deletion":         {true, setRound{how: byPlainRun, files: 24, pause: 20 * time.Second}},
-		"a mass deletion that is put back":  {true, setRound{how: byPlainRun, files: 24, deleteFirst: true, putBack: true}},
-		"a declared mass deletion":          {true, setRound{how: byDeclaredRun, files: 24, deleteFirst: true, pause: 20 * time.Second}},
-		"a person who deletes first":        {true, setRound{how: byPlainRun, person: true, files: 12, deleteFirst: true, pace: 7 * time.Second}},
-		"a person who deletes last":         {true, setRound{how: byPlainRun, person: true, files: 4, pace: 7 * time.Second}},
-		"an invalid name":                   {true, setRound{how: byPlainRun, files: 4, badName: true}},
-		"a declared invalid name":           {true, setRound{how: byDeclaredRun, files: 4, badName: true}},
+		"an upload while a disk is full":  {false, setRound{how: byUpload, files: 4, full: true}},
+		"a restart while a disk is full":  {false, setRound{how: byDeclaredRun, files: 4, full: true, restart: true}},
+		"an upload to a writable library": {true, setRound{how: byUpload, files: 4, full: true, restart: true}},
+		"a declared mass deletion":        {false, setRound{how: byDeclaredRun, files: 24, deleteFirst: true, pause: 20 * time.Second}},
+		"a declared invalid name":         {false, setRound{how: byDeclaredRun, files: 4, badName: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				m := newSetModel(t, 0, test.shared)
-				m.round(setRound{how: byUpload, files: test.round.files + 3}) // A smaller set then triggers the guard.
+				m.round(setRound{how: byUpload, files: test.round.files + 3})
 				m.round(test.round)
 			})
 		})
@@ -71,7 +63,6 @@ func TestDataSetStaysWhole(t *testing.T) {
 const (
 	byUpload = iota
 	byDeclaredRun
-	byPlainRun
 )
 
 // setRound describes one replacement of the data set.
@@ -81,9 +72,7 @@ type setRound struct {
 	pause                  time.Duration // between a run's deletions and its writes
 	full, restart          bool          // what happens to another node meanwhile
 	killed                 bool          // the agent of a declared run stops halfway
-	badName, putBack       bool
-	person                 bool          // the run is a program that changes nothing, and a person replaces the set meanwhile
-	pace                   time.Duration // between the person's files
+	badName                bool
 }
 
 // setModel is a model whose users replace one data set.
@@ -124,15 +113,13 @@ func (m *setModel) randomRound() setRound {
 	often, rarely := func() bool { return m.rng.IntN(2) == 0 }, func() bool { return m.rng.IntN(5) == 0 }
 	r := setRound{
 		how: pick(m.rng, byUpload, byDeclaredRun), files: pick(m.rng, 3, 5, 24), sameNames: rarely(), deleteFirst: often(),
-		pause: pick(m.rng, 0, time.Second, 15*time.Second), full: often(), restart: often(), putBack: often(),
+		pause: pick(m.rng, 0, time.Second, 15*time.Second), full: often(), restart: often(),
 	}
-	if m.shared && often() {
-		r.how = byPlainRun
+	if m.shared {
+		r.how = byUpload
 	}
 	r.badName = r.how != byUpload && rarely()
 	r.killed = r.how == byDeclaredRun && rarely()
-	looksLikeOneChange := (r.deleteFirst || r.pause < stableDeleted) && !r.badName && !r.sameNames
-	r.person = r.how == byPlainRun && looksLikeOneChange && often()
 	return r
 }
 
@@ -248,22 +235,13 @@ func (m *setModel) checkBehind(writer, full *machine, run *fsm.Occurrence) {
 
 // runOn replaces the data set in a run, as the scheduler would. It reports whether the new generation is published in the end.
 func (m *setModel) runOn(n *machine, r setRound, old, set map[string]string) bool {
-	cfg := RunConfig{Program: r.person}
-	if r.how == byDeclaredRun {
-		cfg.Writes = []string{"documents/sales/*"}
-	}
-	run, err := n.beginRun(cfg)
+	run, err := n.beginRun(RunConfig{Writes: []string{"documents/sales/*"}})
 	testkit.OK(m.t, err)
 	m.writing[n.i-1].Store(true)
 	n.tick()
 	steps := []func(){func() {
 		for path, text := range set {
-			if r.person {
-				saveAsPerson(m.t, n.dir, path, text)
-				m.wait(r.pace)
-			} else {
-				n.write(path, text)
-			}
+			n.write(path, text)
 		}
 	}, func() {
 		for path := range old {
@@ -282,30 +260,10 @@ func (m *setModel) runOn(n *machine, r setRound, old, set map[string]string) boo
 		return false
 	}
 	steps[1]()
-	if m.wait(time.Second); r.how == byDeclaredRun && n.status().Gone > 0 {
-		m.failf("a run that declares its files needs confirmation, want none")
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- m.endRun(run) }()
-	m.wait(30 * time.Second)
-	guarded := n.status().Gone > 0
-	if guarded && !r.badName {
-		if g, _ := m.generationOn(m.nodes[(n.i+1)%3]); g != m.current || len(ended) > 0 || !strings.Contains(n.reported(), "--writes") {
-			m.failf("during the guard, others have generation %d, %d runs have ended, and the warning is %q; want %d, none and --writes",
-				g, len(ended), n.reported(), m.current)
-		}
-		testkit.OK(m.t, n.Confirm("documents", r.putBack))
-	}
-	switch err := <-ended; {
+	switch err := m.endRun(run); {
 	case r.badName:
 		if err == nil || !strings.Contains(err.Error(), "p=Acme Inc.") {
 			m.failf("a run with an invalid name ended with %v, want an error that names the file", err)
-		}
-		m.undoByHand(n, r, old, set)
-		return false
-	case guarded && r.putBack:
-		if err == nil {
-			m.failf("a run whose replacement was put back has succeeded, want an error")
 		}
 		return false
 	case err != nil:
@@ -328,23 +286,4 @@ func (m *setModel) endRun(run *Run) error {
 	return run.Publish(m.t.Context(), func(ctx context.Context, all []fsm.RunFiles) (fsm.Result, error) {
 		return m.cluster.Apply(ctx, fsm.Proposal{Command: &fsm.PublishFiles{Library: "documents", Publication: all[0].Publication}})
 	})
-}
-
-// undoByHand restores the old generation after a failed run without declared files, which usher does not roll back.
-func (m *setModel) undoByHand(n *machine, r setRound, old, set map[string]string) {
-	if r.how != byPlainRun {
-		return
-	}
-	m.wait(30 * time.Second)
-	for path, text := range old {
-		n.write(path, text)
-	}
-	for path := range set {
-		if old[path] == "" {
-			n.unlink(path)
-		}
-	}
-	if err := os.Remove(n.at("sales/p=Acme Inc.")); !errors.Is(err, os.ErrNotExist) {
-		testkit.OK(m.t, err)
-	}
 }

@@ -68,7 +68,6 @@ type guardedState struct {
 	changes        changes
 	times          map[string]documentTimes // by case-folded name
 	events         map[string]event         // by the code of their warning
-	crowding       map[string]bool          // tasks whose runs have had to wait in awaitSpace
 
 	missing     map[string]*pending // versions that are not installed yet, by path
 	worthTrying bool                // missing has changed since the last attempt to install it
@@ -112,7 +111,7 @@ func newReplica(l *Libraries, row *fsm.Library, dir string) *replica {
 		runs:     map[uint64]*runFiles{}, holdsLogs: row.Mode == fsm.ModeLogs, stale: map[string]bool{},
 		guardedState: guardedState{
 			appliedChanged: make(chan struct{}), uploads: map[content.ID]time.Time{}, missing: map[string]*pending{},
-			times: map[string]documentTimes{}, events: map[string]event{}, crowding: map[string]bool{},
+			times: map[string]documentTimes{}, events: map[string]event{},
 		},
 		loop: loopState{recheckUntil: map[uint64]time.Time{}},
 	}
@@ -248,7 +247,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	f, err := r.openAndReport(ctx, folder.Config{
 		Dir: r.dir, Library: r.id, Born: int64(r.born), Name: r.name, Disk: l.disk(r.id), Adopt: adopt, Now: l.cfg.Node.Now, Log: r.log,
 		Locked: l.cfg.locked, Writers: l.cfg.writers, Space: l.cfg.space, Document: r.documentOf, Escapes: r.escapes,
-		Reclaim: l.reclaim, OtherOwner: l.cfg.otherOwner,
+		Reclaim: l.reclaim,
 	})
 	switch {
 	case errors.Is(err, folder.ErrNotMounted), errors.Is(err, folder.ErrNotEmpty), errors.Is(err, folder.ErrOther):
@@ -310,7 +309,7 @@ func (r *replica) update(ctx context.Context) error {
 	if row == nil || v.Revision() < f.Newest() {
 		return nil
 	}
-	r.shared.Store(row.Mode == fsm.ModeFolder)
+	r.setMode(row.Mode == fsm.ModeFolder)
 	// The row changes without a publication if past versions are deleted, which an operator does to free space now.
 	if was := r.loop.row; was != nil && was != row && was.Modified == row.Modified && (was.Latest == row.Latest || was.Cleaned != row.Cleaned) {
 		r.sweepDue.CompareAndSwap(false, !r.holdsLogs)

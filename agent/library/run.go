@@ -14,9 +14,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// During a task run, the engine writes files directly into this node's folders, and no other version replaces a file that it has changed.
-// The output is then copied, offered to the other replicas, and published by the command that ends the run. Whether or not the run
-// succeeds, the files end up matching the cluster state.
+// During a task run, the engine writes files directly into this node's folders. In a library that is not writable, no other version
+// replaces a declared file that it has changed. The output is then copied, offered to the other replicas, and published by the command that
+// ends the run. Whether or not the run succeeds, the files end up matching the cluster state. For writable libraries, see run_direct.go.
 
 // RunConfig says which files a task run may use.
 type RunConfig struct {
@@ -27,9 +27,9 @@ type RunConfig struct {
 
 	// Program is set if the work is a program, which runs as the agent's user, and which must not be repeated once it has succeeded.
 	Program bool
-	// Direct is set if the task has fsm.WritesDirect.
-	Direct bool
-	// Patience is how long the run waits for declared files that are still being saved or fetched. It is at least publishTimeout.
+	// Direct and SaysDirect are the results of fsm.View.IsDirect and fsm.View.SaysDirect.
+	Direct, SaysDirect bool
+	// Patience is how long the run waits for declared files that are still being fetched. It is at least publishTimeout.
 	Patience time.Duration
 
 	Earlier   []*fsm.Occurrence // runs whose output this run may read
@@ -46,12 +46,12 @@ type Run struct {
 	succeeded bool     // its output, if it has any, is published
 	notes     []string // where the files are that were taken back
 	remarks   []string // what the output must say about the run's start
-	stopped   []error  // for a direct run, the writable replicas that it cannot wait for
+	stopped   []error  // the writable replicas that it may write to, but cannot wait for
 
 	leftChanges bool // see LeftChanges
 }
 
-// runFiles is the part of a Run that concerns one library.
+// runFiles is the part of a Run that concerns one library that is not writable.
 type runFiles struct {
 	r      *replica
 	f      *folder.Folder
@@ -62,19 +62,18 @@ type runFiles struct {
 	// The task names neither the library nor a document in it. Changes may be any program's, so they are reported and never reverted.
 	implicit bool
 
-	origins     map[folder.Stat]bool   // see noteOrigins; nil unless there can be deliveries
-	arrived     map[string]folder.File // guarded by replica.mu: see arrivals
-	redelivered map[string]bool        // guarded by replica.mu: see isRedelivered
-	spared      map[string]bool        // guarded by replica.mu: see spare
+	arrived map[string]folder.File // guarded by replica.mu: see arrivals
+	spared  map[string]bool        // guarded by replica.mu: see spare
+	beside  map[string]bool        // guarded by replica.mu: the tasks that may have made the spared files
 
 	before folder.Listing         // set under replica.runsMu
 	kept   map[string]folder.File // versions that the run may overwrite
 	taken  map[string]folder.File // copies of the files that the run wrote
-	open   []string               // see leaveOpenFiles
 	dirs   []fsm.FileChange       // the directory entries that the run publishes
 
-	keeping folder.Keeping  // set when the run is undone
-	undone  folder.UndoList // set when the run is undone in a shared folder
+	keeping   folder.Keeping // set when the run is undone
+	consumes  bool           // the run is a program that also declares paths in a writable library, so its output may be all that is left of its input
+	leftovers string         // see sortOutSpared
 }
 
 // BeginRun waits until the folders have reached the revision at which the run was claimed, and saves a copy of each file that the
@@ -103,9 +102,6 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 			return nil, err
 		}
 	}
-	if err := run.awaitTurn(ctx, all); err != nil {
-		return nil, err
-	}
 
 	writes := map[string][]string{}
 	for _, name := range cfg.Reads {
@@ -123,7 +119,7 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 	for _, r := range all {
 		// A run may write to any library, even one that does not publish it.
 		_, named := writes[r.name]
-		if f := r.folder.Load(); named || f == nil || r.synced.Load() != f || r.shared.Load() || r.holdsLogs {
+		if f := r.folder.Load(); named || f == nil || r.synced.Load() != f || r.isWritable() || r.holdsLogs {
 			continue
 		}
 		first := len(run.parts)
@@ -134,19 +130,18 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 			p.implicit = true
 		}
 	}
-	if err := run.watch(ctx, all); err != nil {
+	if err := run.watch(ctx, all, writes); err != nil {
 		return nil, err
 	}
 
-	for _, w := range run.watched {
-		w.r.noteOverlaps()
+	for _, p := range run.parts {
+		p.consumes = run.MayHaveConsumed()
 	}
 	for _, r := range all {
 		run.reportInput(r)
 	}
 
 	if len(run.parts)+len(run.watched)+len(run.remarks)+len(run.stopped) == 0 {
-		l.endTurn(run)
 		return nil, nil
 	}
 	return run, nil
@@ -180,6 +175,7 @@ func waitForAll(ctx context.Context, all []*replica, revision uint64) error {
 }
 
 // begin adds one library to the run. It reserves the paths in writes, saves their files, and records the state of the folder.
+// In a writable library, it only checks that the run can write there.
 func (run *Run) begin(ctx context.Context, library string, writes []string) error {
 	row := run.libs.cfg.Node.View().Library(library)
 	if row == nil {
@@ -200,21 +196,24 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 	if i := slices.IndexFunc(writes, r.hasOneWriter); i >= 0 {
 		return fmt.Errorf("%s has one writer, so a task cannot publish it: let the task write another file", writes[i])
 	}
+	if row.Mode == fsm.ModeFolder {
+		return nil
+	}
+
 	p := &runFiles{r: r, f: f, task: run.cfg.Task, fence: run.cfg.Fence, writes: writes, taken: map[string]folder.File{}}
-	patience := max(run.cfg.Patience, publishTimeout)
-	if err := p.awaitSpace(ctx, patience); err != nil {
+	if err := p.awaitFiles(ctx, max(run.cfg.Patience, publishTimeout)); err != nil {
 		return err
 	}
-	if err := p.awaitFiles(ctx, patience); err != nil {
-		return err
+
+	// The run is registered now, so the replica cannot become writable anymore; see setMode.
+	if r.shared.Load() {
+		r.removeRun(p)
+		return errors.New("its mode is just changing on this node")
 	}
 
 	run.parts = append(run.parts, p)
 	if len(writes) > 0 {
-		if err := f.BeginRun(p.fence, writes, run.cfg.Program); err != nil {
-			return err
-		}
-		if err := f.NoteTask(p.fence, p.task); err != nil {
+		if err := f.BeginRun(p.fence, writes); err != nil {
 			return err
 		}
 		if err := p.keep(ctx); err != nil {
@@ -226,14 +225,11 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 	r.runsMu.Lock()
 	defer r.runsMu.Unlock()
 	p.before = before
-	if run.cfg.Program && r.shared.Load() {
-		p.noteOrigins(before.Files)
-	}
 	r.releaseHeld(p)
 	return err
 }
 
-// awaitFiles registers the run once its files are neither being saved on this node nor on their way to it.
+// awaitFiles registers the run once its files are no longer on their way to this node.
 func (p *runFiles) awaitFiles(ctx context.Context, patience time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -245,11 +241,6 @@ func (p *runFiles) awaitFiles(ctx context.Context, patience time.Duration) error
 		return ""
 	}
 	for began := time.Now(); ; {
-		if p.r.shared.Load() && len(p.writes) > 0 {
-			if err := p.r.awaitPublished(ctx, p); err != nil {
-				return err
-			}
-		}
 		if err := p.r.addRun(p); err != nil || lacking() == "" {
 			return err
 		}
@@ -276,8 +267,28 @@ func (r *replica) addRun(p *runFiles) error {
 
 	r.runs[p.fence] = p
 	p.arrived = map[string]folder.File{}
-	p.spared = map[string]bool{}
+	p.spared, p.beside = map[string]bool{}, map[string]bool{}
 	return nil
+}
+
+// isWritable reports whether the library is writable. The replica follows that only once its declared runs have ended.
+func (r *replica) isWritable() bool {
+	row := r.libs.cfg.Node.View().LibraryByID(r.id)
+	return row != nil && row.Mode == fsm.ModeFolder
+}
+
+// setMode makes the replica follow the library's mode, unless the watcher would then publish a run's unfinished output.
+func (r *replica) setMode(writable bool) {
+	if writable == r.shared.Load() {
+		return
+	}
+
+	r.runsMu.Lock()
+	defer r.runsMu.Unlock()
+	for _, p := range r.runs {
+		writable = writable && len(p.writes) == 0
+	}
+	r.shared.Store(writable)
 }
 
 // isWritten reports whether any run other than but may write path. The caller holds r.runsMu.

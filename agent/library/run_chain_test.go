@@ -135,7 +135,7 @@ func TestFlushPublishesUndeclaredOutputOfARun(t *testing.T) {
 			a.c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})
 			b.stop()
 			a.write("f", "newer")
-		}, `old||library documents: "f" is not published after 6m0s`},
+		}, `old||library documents: "f" is not published: its publication makes no progress`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -152,6 +152,9 @@ func TestFlushPublishesUndeclaredOutputOfARun(t *testing.T) {
 				defer run.Close(false)
 				test.work(all[0], all[1])
 				note, err := run.Flush(t.Context(), true, false)
+				if err != nil { // The note repeats it.
+					note = ""
+				}
 				is, _ := c.View().File(c.library().ID(), "f").Present()
 				text := map[fsm.Content]string{sum("old"): "old", sum("newer"): "newer", {}: "gone"}[is.Content]
 				if got := fmt.Sprint(text, "|", note, "|", err); !strings.HasPrefix(got, test.want) {

@@ -37,7 +37,8 @@ func (r *replica) cleanUpRuns(ctx context.Context, f *folder.Folder) error {
 		if r.loop.recheckUntil[fence].IsZero() {
 			r.loop.recheckUntil[fence] = now.Add(recheckFor)
 		}
-		// A shared folder is checked only once, because later changes to these files may be those of users.
+		// The run may be an earlier release's, or the mode has changed since. A shared folder is checked only once,
+		// because later changes to these files may be those of users.
 		err = errors.Join(err, p.cleanUp(ctx, r.shared.Load() || !now.Before(r.loop.recheckUntil[fence])))
 		r.removeRun(p)
 		if notes := p.keptNote(); len(notes) > 0 && r.libs.cfg.Note != nil {
@@ -90,27 +91,18 @@ func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 			}
 		}
 	}
-	if p.r.shared.Load() && p.f.IsProgram(p.fence) {
-		recorded, err := p.f.Recorded(slices.Collect(maps.Keys(p.kept)))
-		if err != nil {
-			return err
-		}
-		p.noteOrigins(recorded)
-	}
 	unindexedOutput, err := p.unindexedOutput(there)
-	paths := slices.DeleteFunc(slices.Concat(wrote, unindexedOutput), p.isDelivery)
+	paths := slices.Concat(wrote, unindexedOutput)
 	if err != nil || len(paths) == 0 && !last {
 		return err
 	}
 	p.keeping = p.f.NewKeeping()
-	p.keepSuperseded()
-	p.listUndone(paths, listing.Files)
 	return p.finish(p.takeBack(wrote), paths, last)
 }
 
 // unindexedOutput returns the unindexed files that the run may have created, judging by their modification times. They have no record
 // in the index, so they will be set aside. In a shared folder it also returns files with older times, because programs preserve times
-// when they copy. Such files must come from the run, because users' files were published before it began.
+// when they copy, and the watcher would publish them.
 func (p *runFiles) unindexedOutput(there map[string]folder.Stat) ([]string, error) {
 	began, err := p.f.RunBegan(p.fence)
 	if err != nil {

@@ -9,20 +9,169 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
 
-// A direct run is one more writer in a shared folder, so the watcher publishes its changes like anyone's. The run only waits for that
-// before it ends. It does not ask who made a change. Only its deletions are delayed; see watch_order.go.
+// A run is one more writer in a shared folder, so the watcher publishes its changes like anyone's. The run only waits for that before it
+// ends. It does not ask who made a change, and nothing is held back or undone for it.
+
+// watchedFolder is the part of a Run that concerns one shared folder.
+type watchedFolder struct {
+	r        *replica
+	f        *folder.Folder
+	window   *runWindow
+	complete uint64 // the result of Folder.Complete when the run began
+
+	writes   []string // the case-folded patterns that the task has for the library, or its document
+	anywhere bool     // see Run.writesAnywhere
+	isReload bool     // the run is neither a program nor direct, so it must not succeed without its files
+
+	exemption *exemption // nil unless the run's deletions need no confirmation
+}
+
+// mayChange reports whether the run may write to the folder at all.
+func (w watchedFolder) mayChange() bool { return w.anywhere || len(w.writes) > 0 }
+
+// answersFor reports whether the run may have changed a path.
+func (w watchedFolder) answersFor(path string) bool { return w.anywhere || matchesAny(w.writes, path) }
+
+// watch notes the shared folders whose watchers can publish what the run writes. writes holds its patterns, by library.
+func (run *Run) watch(ctx context.Context, all []*replica, writes map[string][]string) error {
+	cfg := run.cfg
+	isReload := !cfg.Program && !cfg.Direct
+	for _, r := range all {
+		if run.libs.isAppData(r) || !r.isWritable() { // What changes in the data of apps is never a run's output.
+			continue
+		}
+
+		w := watchedFolder{r: r, f: r.folder.Load(), writes: writes[r.name], anywhere: run.writesAnywhere(), isReload: isReload}
+		isStopped := w.f == nil || r.problem() != "" && r.synced.Load() != w.f
+		if isStopped && (cfg.Direct || len(w.writes) > 0) {
+			run.stopped = append(run.stopped, fmt.Errorf("library %s: the replica on this node was stopped when the run began, "+
+				"so the run's changes there may not be published; see usher library status %[1]s on this node", r.name))
+		}
+		if isStopped {
+			continue
+		}
+
+		isScanned, err := w.awaitWatcher(ctx)
+		if err != nil {
+			return err
+		}
+
+		w.window = &runWindow{began: time.Now(), direct: cfg.Direct}
+		w.complete = w.f.Complete()
+		mayDelete := cfg.Direct || len(w.writes) > 0 && run.declares()
+		if mayDelete && isScanned { // Without that scan, earlier deletions would become exempt too.
+			w.exempt(cfg)
+		}
+		run.watched = append(run.watched, w)
+
+		if w.mayChange() {
+			r.mu.Lock()
+			r.changes.windows = append(r.changes.windows, w.window)
+			r.mu.Unlock()
+		}
+	}
+	return nil
+}
+
+// awaitWatcher waits until the folder is shared, and for a scan, because a change that no scan has seen yet would count as the run's.
+func (w watchedFolder) awaitWatcher(ctx context.Context) (isScanned bool, _ error) {
+	if !w.mayChange() {
+		return false, nil
+	}
+
+	for began := time.Now(); !w.r.shared.Load(); {
+		if time.Since(began) >= beginTimeout {
+			return false, fmt.Errorf("library %s becomes writable on this node only when the runs that declare files in it have ended", w.r.name)
+		}
+		if err := poll(ctx, began); err != nil {
+			return false, err
+		}
+	}
+
+	asked := time.Now()
+	for !w.r.scannedAfter(asked) {
+		if time.Since(asked) >= publishTimeout {
+			return false, nil
+		}
+		if err := poll(ctx, asked); err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// unwatch makes later deletions need confirmation again.
+func (run *Run) unwatch() {
+	for _, w := range run.watched {
+		w.r.mu.Lock()
+		w.r.changes.windows = slices.DeleteFunc(w.r.changes.windows, func(other *runWindow) bool { return other == w.window })
+		if w.exemption != nil && w.exemption.ended.IsZero() { // Flush was not called.
+			w.exemption.ended = time.Now()
+			w.r.requestScan()
+		}
+		w.r.mu.Unlock()
+	}
+}
+
+// MayHaveConsumed reports whether the run is a program that declares paths in both kinds of library. A failure takes back its output,
+// but not its changes to the input, so a retry would succeed without those results.
+func (run *Run) MayHaveConsumed() bool {
+	hasOutput := slices.ContainsFunc(run.parts, func(p *runFiles) bool { return len(p.writes) > 0 })
+	hasInput := slices.ContainsFunc(run.watched, func(w watchedFolder) bool { return len(w.writes) > 0 })
+	return run.cfg.Program && hasOutput && hasInput
+}
+
+// endWork tells the watchers that the run's work has ended.
+func (run *Run) endWork(ctx context.Context) {
+	for _, w := range run.watched {
+		if w.exemption != nil {
+			w.r.awaitSending(ctx)
+		}
+	}
+
+	ended := time.Now()
+	for _, w := range run.watched {
+		w.r.mu.Lock()
+		w.window.ended = ended
+		if w.exemption != nil {
+			w.exemption.ended = ended
+		}
+		w.r.mu.Unlock()
+	}
+}
+
+// awaitSending waits for the publications in progress. No scan shows the deletion of a new file before its publication has ended, so the
+// run would end without it, and the next one would consume the file again.
+func (r *replica) awaitSending(ctx context.Context) {
+	sending := func() map[string]bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		all := map[string]bool{}
+		for _, path := range r.changes.sending {
+			all[path] = true
+		}
+		return all
+	}
+
+	awaited := sending()
+	for began := time.Now(); len(awaited) > 0 && time.Since(began) < maxChainWait && poll(ctx, began) == nil; {
+		still := sending()
+		maps.DeleteFunc(awaited, func(path string, _ bool) bool { return !still[path] })
+	}
+}
 
 // maxNamed limits the files that a run's output names for one library and reason.
 const maxNamed = 200
 
-// verdict is what a direct run makes of a change that is still unpublished. The zero value means that the run keeps waiting.
+// verdict is what a run makes of a change that is still unpublished. The zero value means that the run keeps waiting.
 type verdict struct {
 	why    string // why the run ends without the change
-	blocks bool   // the run fails if the task has dependents
+	blocks bool   // a reload fails, and so does any other run if its task has dependents
 }
 
 // verdictOn decides about a change that was in the state was when the work ended. isOld means that it was already unpublished when the
@@ -37,8 +186,6 @@ func verdictOn(was, is unpublished, isOld, isLate bool, waited time.Duration) ve
 	isOver := isLate || waited >= maxChainWait
 
 	switch {
-	case is.reserved:
-		return verdict{why: "another task has declared it, and is still running"}
 	case isWritten && (!hidesDeletion || isOver):
 		return verdict{why: "a program is still writing it"}
 	case is.unfit != "" && (graceOver || isOld):
@@ -47,8 +194,6 @@ func verdictOn(was, is unpublished, isOld, isLate bool, waited time.Duration) ve
 		return verdict{why: is.refused, blocks: !isOld}
 	case is.blocked:
 		return verdict{why: "it belongs with a file whose name is invalid", blocks: !isOld}
-	case is.foreign:
-		return verdict{why: "it waits for the end of another run"}
 	case is.unconfirmed && (isOld || isLate):
 		return verdict{why: "it waits for usher library confirm", blocks: !isOld}
 	case isLate:
@@ -57,19 +202,26 @@ func verdictOn(was, is unpublished, isOld, isLate bool, waited time.Duration) ve
 	return verdict{}
 }
 
-// noteStopped records that a direct run begins on a stopped replica, if its library is writable.
-func (run *Run) noteStopped(r *replica) {
-	// r.shared is not set if the folder has never been opened.
-	row := run.libs.cfg.Node.View().LibraryByID(r.id)
-	if row == nil || row.Mode != fsm.ModeFolder {
-		return
+// verdict is verdictOn for this run. If isStrict is set, the run is a reload whose work has succeeded.
+func (w watchedFolder) verdict(path string, was, is unpublished, isStrict, isLate bool) verdict {
+	waited := time.Since(w.window.ended)
+	if !w.answersFor(path) { // The run waits briefly all the same, because it may have asked a server to write the file.
+		return verdictOn(was, is, true, waited >= publishTimeout, max(waited, closeGrace))
 	}
 
-	run.stopped = append(run.stopped, fmt.Errorf("library %s: the replica on this node was stopped when the run began, "+
-		"so the run's changes there may not be published; see usher library status %[1]s on this node", r.name))
+	isOld := was.since.Before(w.window.began)
+	if isStrict && !isOld {
+		// An engine may keep a saved file open, which is then published after stableOpen.
+		is.open = is.open && folder.IsLog(path)
+		is.special = false
+		if matchesAny(w.writes, path) && !folder.IsLog(path) && waited < maxChainWait { // No state of this file may have arrived yet.
+			was.since = is.since
+		}
+	}
+	return verdictOn(was, is, isOld, isLate, waited)
 }
 
-// flushAll is the part of Flush that concerns the shared folders of a direct run.
+// flushAll is the part of Flush that concerns shared folders.
 func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (notes []string, failure error) {
 	for _, err := range run.stopped {
 		notes = append(notes, err.Error())
@@ -82,7 +234,7 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 	made := make([]map[string]unpublished, len(run.watched))
 	unscanned := make([]error, len(run.watched))
 	for i, w := range run.watched {
-		unscanned[i] = w.awaitScan(ctx, patience(succeeded))
+		unscanned[i] = w.awaitScan(ctx, patience(succeeded && w.mayChange()))
 		made[i] = w.r.unpublishedChanges()
 	}
 
@@ -90,17 +242,20 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 		var lines []string
 		blocked := unscanned[i]
 		if blocked == nil {
-			lines, blocked = w.flushDirect(ctx, made[i], patience(succeeded))
+			lines, blocked = w.flush(ctx, made[i], succeeded)
 		} else {
 			lines = []string{blocked.Error()}
 		}
 		run.leftChanges = run.leftChanges || unscanned[i] != nil || w.r.isPublishing(made[i])
+		if !w.mayChange() {
+			continue
+		}
 		if len(lines) > 0 {
 			notes = append(notes, listed(w.r.name, lines))
 		}
 
 		// A run that was stopped while it waited has not published its files, whether or not another task needs them.
-		matters := succeeded && (hasDependents || ctx.Err() != nil)
+		matters := succeeded && (hasDependents || w.isReload || ctx.Err() != nil)
 		if matters && blocked != nil && failure == nil {
 			failure = run.final(fmt.Errorf("library %s: %w", w.r.name, blocked))
 		}
@@ -108,10 +263,10 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 	return notes, failure
 }
 
-// flushDirect waits until the changes in made are published, or cannot be. It returns a line about each file that is not. blocked
+// flush waits until the changes in made are published, or cannot be. It returns a line about each file that is not. blocked
 // names the first of those without which dependent tasks must not run.
-func (w watchedFolder) flushDirect(ctx context.Context, made map[string]unpublished, limit time.Duration) (notes []string, blocked error) {
-	ended := w.window.ended
+func (w watchedFolder) flush(ctx context.Context, made map[string]unpublished, succeeded bool) (notes []string, blocked error) {
+	ended, limit, isStrict := w.window.ended, patience(succeeded), succeeded && w.isReload
 	awaited := maps.Clone(made)
 	for progress := ended; len(awaited) > 0 && w.r.shared.Load(); {
 		now := w.r.unpublishedChanges()
@@ -126,16 +281,22 @@ func (w watchedFolder) flushDirect(ctx context.Context, made map[string]unpublis
 				continue
 			}
 
-			isOld := made[path].since.Before(w.window.began)
-			v := verdictOn(made[path], is, isOld, isLate, time.Since(ended))
+			v := w.verdict(path, made[path], is, isStrict, isLate)
 			if v.why == "" {
 				continue
 			}
 
 			delete(awaited, path)
+			if !w.answersFor(path) {
+				continue
+			}
+
 			notes = append(notes, withoutEntries(fmt.Sprintf("%q is not published: %s", path, v.why)))
 			if v.blocks && blocked == nil {
 				blocked = errors.New(notes[len(notes)-1])
+			}
+			if v.blocks && is.unfit != "" { // A retry that leaves the file as it is would succeed without it.
+				blocked = unfitError{errors.New(notes[len(notes)-1])}
 			}
 		}
 
@@ -150,10 +311,50 @@ func (w watchedFolder) flushDirect(ctx context.Context, made map[string]unpublis
 		}
 	}
 
-	for _, path := range w.conflicts(made) {
-		notes = append(notes, withoutEntries(conflictText(path)))
+	undone := w.undone(made)
+	if isStrict && blocked == nil && len(undone) > 0 {
+		blocked = errors.New(undone[0])
 	}
-	return notes, blocked
+	if w.wasPutBack() {
+		undone = append(undone, "an operator has put back files that were deleted or changed during the run")
+		blocked = unfitError{errors.New(undone[len(undone)-1])}
+	}
+	return append(notes, undone...), blocked
+}
+
+// undone returns a line about each file that the run may have changed, and that has lost against another node's change.
+func (w watchedFolder) undone(made map[string]unpublished) (lines []string) {
+	for _, path := range w.conflicts(made) {
+		if w.answersFor(path) {
+			lines = append(lines, withoutEntries(fmt.Sprintf("%q was set aside, because another node changed it at the same time", path)))
+		}
+	}
+	return lines
+}
+
+func (w watchedFolder) wasPutBack() bool {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	return w.window.putBack
+}
+
+// restoreAdvice says how to restore the files that a failed reload names, and that this node has published since the reload was claimed.
+func (w watchedFolder) restoreAdvice(fence uint64) []string {
+	var lines []string
+	for row := range w.r.libs.cfg.Node.View().FilesSince(w.r.id, fence) {
+		all := row.Versions()
+		good := slices.IndexFunc(all, func(v fsm.Version) bool { return v.Revision <= fence && !v.Provisional })
+		isOwn := matchesAny(w.writes, row.Path) && fileOf(row).From == w.r.diskNumber() && !folder.IsDirEntry(row.Path)
+		if isOwn && good >= 0 && !all[good].Deleted {
+			version := hint.POSIX().Quote(fmt.Sprintf("%s/%s@%d", w.r.name, row.Path, all[good].Revision))
+			lines = append(lines, fmt.Sprintf("%q has changed on all nodes; to undo that, run usher file restore %s", row.Path, version))
+		}
+	}
+
+	if len(lines) == 0 {
+		return nil
+	}
+	return []string{listed(w.r.name, lines)}
 }
 
 // withoutEntries replaces the internal name of a directory's entry with that of the directory, in the quoted paths of a text.

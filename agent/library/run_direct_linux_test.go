@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -33,7 +34,9 @@ func (m *machine) beginProgramOf(task string, cfg RunConfig) *Run {
 	return run
 }
 
-func (m *machine) beginDirect() *Run { return m.beginProgramOf("import", RunConfig{Direct: true}) }
+func (m *machine) beginDirect() *Run {
+	return m.beginProgramOf("import", RunConfig{Direct: true, SaysDirect: true})
+}
 
 // numbered returns pairs of a path and a text for n files in a directory.
 func numbered(dir string, n int) (pairs []string) {
@@ -152,17 +155,6 @@ func TestFileThatIsSavedAfterTheWorkFailsNoDirectRun(t *testing.T) {
 	})
 }
 
-func TestDirectRunGetsItsChangesPastAnUndeclaredRun(t *testing.T) {
-	withSharedFolders(t, []string{"in/a", "order", "in/b", "another"}, func(t *testing.T, a, _ *machine) {
-		defer a.beginProgramOf("long", RunConfig{}).Close(false)
-		run := a.beginDirect()
-		a.unlink("in/a")
-		if output, err := a.endProgram(run, true, true); err != nil || a.c.published("in") != 1 {
-			t.Errorf("the run ends with %q, %v and %d files in the inbox, want its deletion published", output, err, a.c.published("in"))
-		}
-	})
-}
-
 // slowPublications delays the commands that publish what a watcher has found.
 type slowPublications struct{ *cluster }
 
@@ -198,7 +190,7 @@ func TestDeletionsDuringAProgramNeedNoConfirmation(t *testing.T) {
 		for _, crashes := range []bool{false, true} {
 			t.Run(fmt.Sprintf("direct=%t,crashes=%t", direct, crashes), func(t *testing.T) {
 				withSharedFolders(t, numbered("in box", 25), func(t *testing.T, a, _ *machine) {
-					run := a.beginProgramOf("import", RunConfig{Direct: direct})
+					run := a.beginProgramOf("import", RunConfig{Direct: true, SaysDirect: direct})
 					testkit.OK(t, os.RemoveAll(a.at("in box")))
 
 					var output string
@@ -351,123 +343,6 @@ func TestRunWaitsForInputThatItsNodeIsStillFetching(t *testing.T) {
 	}
 }
 
-func TestRunsThatCouldUndoEachOtherTakeTurns(t *testing.T) {
-	declared := RunConfig{Writes: []string{"documents/shop/*"}, Program: true}
-	direct := RunConfig{Direct: true, Program: true}
-	undeclared := RunConfig{Program: true}
-	reload := RunConfig{Writes: []string{"documents/shop/a"}, Reads: []string{"documents"}}
-	for name, test := range map[string]struct {
-		first, second RunConfig
-		lasts, waits  time.Duration
-	}{
-		"direct after declared":     {declared, direct, 10 * time.Second, 10 * time.Second},
-		"undeclared after declared": {declared, undeclared, 10 * time.Second, 10 * time.Second},
-		"declared after direct":     {direct, declared, 10 * time.Second, 10 * time.Second},
-		"the first lasts too long":  {declared, direct, time.Hour, maxTurnWait - time.Second},
-		"direct after direct":       {direct, direct, time.Hour, 0},
-		"reload after direct":       {direct, reload, time.Hour, 0},
-		"declared after reload":     {RunConfig{}, declared, time.Hour, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withSharedFolders(t, []string{"shop/a", "old"}, func(t *testing.T, a, _ *machine) {
-				first, err := a.beginRun(test.first)
-				testkit.OK(t, err)
-				defer time.AfterFunc(test.lasts, func() { first.Close(false) }).Stop()
-
-				a.c.mustApply(&fsm.PutLibrary{Name: "claims", Copies: 1, Least: 1})
-				began := time.Now()
-				second, err := a.beginRun(test.second)
-				testkit.OK(t, err)
-				defer second.Close(false)
-				if took := time.Since(began); took < test.waits || took > test.waits+2*time.Second {
-					t.Errorf("the second run begins after %s, want %s", took, test.waits)
-				}
-			})
-		})
-	}
-}
-
-func TestUndoingARunNamesEveryChangeAndTheOtherTask(t *testing.T) {
-	for _, crashes := range []bool{false, true} {
-		t.Run(fmt.Sprint("crashes=", crashes), func(t *testing.T) {
-			files := []string{"rep/edit", "1", "rep/delete", "22", "rep/dir/out", "333", "rep/rename", "4444", "rep/same", "55555"}
-			withSharedFolders(t, files, func(t *testing.T, a, _ *machine) {
-				run := a.beginProgramOf("summary", RunConfig{Writes: []string{"documents/rep/*"}})
-				importer := a.beginDirect()
-				a.write("rep/edit", "the only copy")
-				output, err := a.endProgram(importer, true, false)
-				testkit.OK(t, err)
-				wantText(t, "the importer's output", output, `task "summary" was still running`, `"rep/edit" is not published`)
-
-				a.write("rep/new", "half")
-				a.unlink("rep/delete")
-				a.move("rep/dir", "dir")
-				a.move("rep/rename", "rep/renamed")
-				if crashes {
-					a.stop()
-					a.start(a.c)
-				} else {
-					output = run.Close(false)
-				}
-				sleepAndSettle(time.Minute)
-				if crashes {
-					output = strings.Join(a.changes.notes, "\n")
-				}
-
-				a.wantFiles(files...)
-				want := []string{
-					`task "summary" failed, while task "import" was running`, `deleted "rep/delete"`, `edited "rep/edit"`,
-					`moved "rep/dir/out" to "dir/out", which stays too`, `moved "rep/rename" to "rep/renamed"`, `wrote the new file "rep/new"`,
-				}
-				wantText(t, "the output", output, want...)
-				wantText(t, "the warning", a.reported(), want...)
-				if strings.Count(output, "\n") != len(want)-1 {
-					t.Errorf("the output is %q, want no further changes", output)
-				}
-
-				testkit.OK(t, os.RemoveAll(a.at(".usher/aside")))
-				sleepAndSettle(overdue)
-				a.wantReport("")
-			})
-		})
-	}
-}
-
-func TestTaskWaitsInsteadOfLosingWhatItsFailuresHaveSetAside(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1)
-		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 1, Least: 1})
-		a := c.machine(1)
-		a.space = func(string) (int64, int64, error) { return 4 << 20, 0, nil }
-		a.start(c)
-		c.awaitReplicas(1)
-		sleepAndSettle(time.Minute)
-
-		large := strings.Repeat("x", 1<<20)
-		const earlier = ".usher/aside/1999-01-01T00.00.00Z000000-output/out/save" // as earlier releases have named it
-		a.write(earlier, large)
-		run := a.beginProgram("documents/out/*")
-		a.write("out/save", large)
-		run.Close(false)
-		sleepAndSettle(time.Minute)
-		if kept, _ := filepath.Glob(a.at(".usher/aside/*/out/save")); len(kept) != 2 {
-			t.Errorf("the saves are kept as %q, want both", kept)
-		}
-
-		cfg := RunConfig{Writes: []string{"documents/out/*"}, Patience: time.Minute}
-		if _, err := a.beginRun(cfg); err == nil || !strings.Contains(err.Error(), "set aside too much") {
-			t.Errorf("the next run begins with %v, want an error about the space", err)
-		}
-		wantText(t, "the reason for waiting", WaitReason(c.View(), &fsm.Occurrence{Task: "t", Node: idOfNode(1)}), "set aside too much")
-		a.beginProgramOf("another", cfg).Close(false)
-
-		defer time.AfterFunc(20*time.Second, func() { os.RemoveAll(a.at(".usher/aside")) }).Stop()
-		a.beginProgram("documents/out/*").Close(false)
-		sleepAndSettle(overdue)
-		a.wantReport("")
-	})
-}
-
 // The files are those that SQLite leaves while a reader's session keeps it from emptying the write-ahead log.
 func TestReadersSessionDoesNotFailAJobThatWritesToTheLog(t *testing.T) {
 	read := func(name string) string {
@@ -485,7 +360,6 @@ func TestReadersSessionDoesNotFailAJobThatWritesToTheLog(t *testing.T) {
 		"declared":               {fsm.ModePublish, RunConfig{Writes: []string{"documents/a.db"}}},
 		"declared, and writable": {fsm.ModeFolder, RunConfig{Writes: []string{"documents/a.db"}}},
 		"direct":                 {fsm.ModeFolder, RunConfig{Direct: true}},
-		"undeclared":             {fsm.ModeFolder, RunConfig{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -520,7 +394,7 @@ func TestReadersSessionDoesNotFailAJobThatWritesToTheLog(t *testing.T) {
 }
 
 func TestKilledChildMattersForADeclaredFileButNotForALog(t *testing.T) {
-	withSharedFolders(t, nil, func(t *testing.T, a, _ *machine) {
+	withOutputLibrary(t, func(t *testing.T, a, _ *machine) {
 		run := a.beginProgram("documents/out/*")
 		defer run.Close(false)
 		dir, err := filepath.EvalSymlinks(a.dir)
@@ -613,7 +487,7 @@ func TestOutputOfAProgramDoesNotOutweighDeletionsThatWait(t *testing.T) {
 				testkit.OK(t, os.RemoveAll(a.at("set")))
 				sleepAndSettle(time.Minute)
 
-				run := a.beginProgramOf("export", RunConfig{Direct: direct})
+				run := a.beginProgramOf("export", RunConfig{Direct: true, SaysDirect: direct})
 				testkit.OK(t, os.Mkdir(a.at("out"), 0o700))
 				a.move("../inode", "out/10") // The file system may give a new file the inode of a deleted one.
 				for pair := range slices.Chunk(numbered("out", 50), 2) {
@@ -678,16 +552,15 @@ func TestDirectRunNamesADirectoryWithoutItsEntry(t *testing.T) {
 	})
 }
 
-func TestDirectRunStartsNoDependentOnAFileThatItCouldNotPublish(t *testing.T) {
+func TestDirectProgramFailsIfItsResultsStayOnItsNode(t *testing.T) {
 	for name, test := range map[string]struct {
-		change               func(a *machine)
-		hasDependents, fails bool
-		names                string
+		change func(a *machine)
+		names  string // empty if the run succeeds
 	}{
-		"a published file":   {func(a *machine) { a.write("new", "x"); a.write("orders", "old, new") }, true, true, `"orders"`},
-		"a deletion":         {func(a *machine) { a.unlink("orders") }, true, true, `"orders"`},
-		"a new file":         {func(a *machine) { a.write("new", "x") }, true, false, `"new"`},
-		"without dependents": {func(a *machine) { a.write("orders", "old, new") }, false, false, `"orders"`},
+		"a published file": {func(a *machine) { a.write("orders", "old, new") }, `"orders"`},
+		"a deletion":       {func(a *machine) { a.unlink("orders") }, `"orders"`},
+		"a new file":       {func(a *machine) { a.write("new", "x") }, `"new"`},
+		"an open file":     {func(a *machine) { a.openForWriting("app.db") }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -700,12 +573,17 @@ func TestDirectRunStartsNoDependentOnAFileThatItCouldNotPublish(t *testing.T) {
 
 				run := a.beginDirect()
 				test.change(a)
-				output, err := a.endProgram(run, true, test.hasDependents)
-				if (err != nil) != test.fails || isRetried(err) {
-					t.Errorf("the run ends with %v; want a failure: %t, and no retry", err, test.fails)
+				before := textsIn(t, a.dir)
+				_, err := a.endProgram(run, true, false)
+				if fails := test.names != ""; (err != nil) != fails || isRetried(err) {
+					t.Errorf("the run ends with %v; want a failure: %t, and no retry", err, fails)
 				}
-				wantText(t, "the message", fmt.Sprint(output, err), test.names, "keeps its results in a writable library too",
-					"replace --writes direct with the task's files")
+				if err != nil {
+					wantText(t, "the error", err.Error(), test.names, "--ignore", "--writes none")
+				}
+				if after := textsIn(t, a.dir); !maps.Equal(before, after) {
+					t.Errorf("the folder has %v, want nothing undone: %v", after, before)
+				}
 			})
 		})
 	}

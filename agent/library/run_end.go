@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -18,7 +17,6 @@ import (
 // Close ends the run and reverts the files that it changed but did not publish. If later is set, the files stay as they are until
 // the folder is next opened. The note says where the reverted files are kept.
 func (run *Run) Close(later bool) (note string) {
-	defer run.libs.endTurn(run)
 	if !later {
 		run.unwatch()
 		run.end(0)
@@ -31,6 +29,12 @@ func (run *Run) end(revision uint64) {
 	for _, p := range run.parts {
 		if err := p.end(revision, run.succeeded); err != nil {
 			p.r.log.Warn().Err(err).Str("task", p.task).Msg("cannot clean up the files of a run yet") // cleanUpRuns tries again
+		}
+		if len(p.writes) > 0 && p.r.isWritable() { // The replica has waited for this run; see setMode.
+			p.r.notify()
+		}
+		if p.leftovers != "" {
+			run.notes = append(run.notes, p.leftovers)
 		}
 		run.notes = append(run.notes, p.keptNote()...)
 		for _, file := range p.taken {
@@ -57,7 +61,11 @@ func (p *runFiles) end(revision uint64, succeeded bool) error {
 	if _, err := p.r.viewAt(ctx, revision); err != nil {
 		return err
 	}
-	if p.before.Files == nil || p.implicit { // There is no output to keep or revert. Without before, the engine has not started the run.
+
+	// There is no output to keep or revert. Without before, the engine has not started the run. If the library has become writable, the
+	// run has declared nothing in it.
+	if p.before.Files == nil || p.implicit || p.r.shared.Load() {
+		p.sortOutSpared()
 		return p.finish(p.f.Put, nil, true)
 	}
 	if !succeeded {
@@ -71,36 +79,26 @@ func (p *runFiles) end(revision uint64, succeeded bool) error {
 	for _, c := range p.dirs {
 		entries = append(entries, c.Path)
 	}
-	if p.r.shared.Load() { // Anything that users saved over the run's output is published as a separate change.
-		if err := p.f.Propose(slices.Collect(maps.Values(p.taken))); err != nil {
-			return err
-		}
-		return p.finish(p.r.putShared(p.f), slices.Concat(wrote, entries), true)
-	}
 	if err := errors.Join(p.f.Note(wrote, p.taken), p.f.KeepTaken(p.taken)); err != nil {
 		return err
 	}
-	return p.finish(p.f.Put, slices.Concat(wrote, strays, entries), true)
+	return p.finish(p.f.Put, slices.Concat(wrote, strays, entries, p.sortOutSpared()), true)
 }
 
 // undo ends a run that has failed.
 func (p *runFiles) undo(ctx context.Context) error {
-	p.open = nil // The writer may be the run's own engine.
 	defer p.restoreDirs()
 	p.keeping = p.f.NewKeeping()
-	p.awaitConsumed(ctx)
-	p.keepSuperseded()
 	entries, err := p.undoTree(ctx, p.keeping.Aside)
 	if err != nil {
 		return err
 	}
-	wrote, strays, now, err := p.changed(ctx)
+	wrote, strays, _, err := p.changed(ctx)
 	if err != nil {
 		return err
 	}
 
-	p.listUndone(slices.Concat(wrote, entries), now.Files)
-	return p.finish(p.withEarlierTimes(p.takeBack(wrote)), slices.Concat(wrote, strays, entries), p.r.shared.Load())
+	return p.finish(p.withEarlierTimes(p.takeBack(wrote)), slices.Concat(wrote, strays, entries, p.sortOutSpared()), false)
 }
 
 // takeBack returns a function that installs versions over the files of a failed run, and keeps those files.
@@ -117,7 +115,7 @@ func (p *runFiles) takeBack(output []string) putFunc {
 
 // placeFor returns the directory that keeps a file which is taken back.
 func (p *runFiles) placeFor(isOutput bool) string {
-	if isOutput && !p.r.shared.Load() { // Only there is the file certainly the run's.
+	if isOutput && !p.r.shared.Load() && !p.consumes { // Only then may the file expire.
 		return p.keeping.Undone
 	}
 	return p.keeping.Aside
@@ -131,12 +129,6 @@ func (p *runFiles) keptNote() (notes []string) {
 
 	n := p.r.libs.cfg.Node
 	node := nameOf(n.View(), n.Self)
-	if len(p.undone.Changes) > 0 {
-		heading := fmt.Sprintf("%s, so these changes were undone, including any that users made; %s has set the files and this list aside in %s",
-			failureText(p.undone), node, p.f.Place(p.keeping.Aside))
-		return []string{listed(p.r.name, append([]string{heading}, p.undone.Changes...))}
-	}
-
 	begin := fmt.Sprintf("library %s: files were taken back, and %s", p.r.name, node)
 	if dir := p.f.Place(p.keeping.Undone); dir != "" {
 		notes = append(notes, begin+" keeps them for a week, as far as space allows, in "+dir)
@@ -165,8 +157,8 @@ func (p *runFiles) withEarlierTimes(put putFunc) putFunc {
 	}
 }
 
-// putOver installs versions over the output of a failed run. In a shared folder, files that it cannot replace are dropped from the
-// index, so that they are not published as a user's changes.
+// putOver installs versions over the output of a failed run. If the folder has become shared since, files that it cannot replace are
+// dropped from the index, so that they are not published as a user's changes.
 func (p *runFiles) putOver(files []folder.File) ([]folder.File, error) {
 	left, err := p.f.Put(files)
 	if !p.r.shared.Load() {

@@ -1,100 +1,83 @@
 package library
 
 import (
-	"context"
+	"fmt"
 	"maps"
 	"slices"
-	"time"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/library/folder"
 )
 
-// People keep working while a run writes its declared files, and an edit does not show who made it. Two kinds of change are certainly not
-// the run's, so they take effect at once and are never taken back:
+// Others keep working while a run writes its declared files:
 //
-//   - a version that arrives from the cluster, for a file that the run has not changed;
-//   - a delivery: a new file of another owner in a shared folder, if the run is a program. Programs run as the agent's user.
-//
-// Once such a file is installed or published, it is an arrival. The run may consume it, and a failure puts it back.
+//   - A version from the cluster is installed at once, unless the run has changed or opened the file. It is then an arrival. The run may
+//     consume it, and a failure puts it back.
+//   - Another run makes temporary files under names that tools such as mktemp choose. So while one is working, new files fail nobody.
 
-// fileID identifies a file across a rename, which changes only its status change time.
-func fileID(is folder.Stat) folder.Stat {
-	is.Touched = 0
-	return is
-}
-
-// noteOrigins records the declared files as they are before a program works, given their metadata by path.
-func (p *runFiles) noteOrigins(stats map[string]folder.Stat) {
-	p.origins, p.redelivered = map[folder.Stat]bool{}, map[string]bool{}
-	for path, file := range p.kept {
-		if !file.Deleted {
-			p.origins[fileID(stats[path])] = true
-		}
-	}
-}
-
-// isDelivery reports whether the file at a path is a new one of another user. A declared file that has only been moved or edited keeps its
-// owner, but is no delivery. Other goroutines than the run's hold r.runsMu.
-func (p *runFiles) isDelivery(path string) bool {
-	if p.origins == nil {
+// spare reports whether a new, undeclared file may be another run's temporary file. If so, it tells the runs in the folder, because the
+// last of them to end would otherwise be blamed for a file that an earlier one has left. The caller holds r.runsMu.
+func (p *runFiles) spare(path string) bool {
+	if p.isPublished(path) {
 		return false
 	}
-	is, other := p.f.OfOtherOwner(path)
-	if !other || p.origins[fileID(is)] {
-		return false
-	}
-	return !p.had(path) || p.f.IsCreatedDuring(p.fence, path)
-}
 
-// had reports whether a declared path had a file when the run began.
-func (p *runFiles) had(path string) bool {
-	was, ok := p.kept[path]
-	return ok && !was.Deleted
-}
-
-// noteDelivery tells the runs that the watcher is about to publish a file that none of them has reserved.
-func (r *replica) noteDelivery(path string) {
-	r.runsMu.RLock()
-	defer r.runsMu.RUnlock()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, p := range r.runs {
-		if p.origins != nil && p.had(path) {
-			p.redelivered[path] = true
-		}
-	}
-}
-
-// isRedelivered reports whether a delivery has been published in place of a file that the run began with.
-func (p *runFiles) isRedelivered(path string) bool {
 	p.r.mu.Lock()
 	defer p.r.mu.Unlock()
-	return p.redelivered[path]
-}
-
-// keepSuperseded sets aside the files that a failed run cannot put back, because deliveries have taken their names. The next attempt will
-// not see them, so an operator must.
-func (p *runFiles) keepSuperseded() {
-	for path, was := range p.kept {
-		isSuperseded := p.had(path) && (p.isRedelivered(path) || p.isDelivery(path))
-		if !isSuperseded {
-			continue
-		}
-		err := p.f.KeepCopy(was, p.keeping.Aside)
-		if err != nil { // The other files must be restored anyway.
-			p.r.log.Warn().Err(err).Str("task", p.task).Str("file", path).Msg("cannot set aside a file that was replaced during a failed run")
-		}
+	if !p.spared[path] && !p.isBesideDeclared() {
+		return false
 	}
+
+	for _, run := range p.r.runs {
+		run.spared[path] = true
+		p.beside[run.task] = true
+	}
+	return true
 }
 
-// isReserved reports whether a local change to a path may be a run's output, which only that run may publish. The caller holds r.runsMu.
-func (r *replica) isReserved(path string) bool {
-	for _, p := range r.runs {
-		if p.mayWrite(path) && (p.before.Files == nil || !p.isDelivery(path)) {
+// isBesideDeclared reports whether another run declares files in the folder. The caller holds r.runsMu.
+func (p *runFiles) isBesideDeclared() bool {
+	for _, other := range p.r.runs {
+		if other != p && len(other.writes) > 0 {
 			return true
 		}
 	}
 	return false
+}
+
+// sortOutSpared leaves the spared files to the other runs. The last one that declares files names those that remain, and returns them to
+// be set aside unless any other run may still need them.
+func (p *runFiles) sortOutSpared() (aside []string) {
+	r := p.r
+	r.runsMu.RLock()
+	defer r.runsMu.RUnlock()
+
+	r.mu.Lock()
+	for _, other := range r.runs {
+		maps.Copy(other.spared, p.spared)
+		maps.Copy(other.beside, p.beside)
+	}
+	left, tasks := slices.Sorted(maps.Keys(p.spared)), slices.Sorted(maps.Keys(p.beside))
+	r.mu.Unlock()
+
+	left = slices.DeleteFunc(left, func(path string) bool {
+		return p.f.IsGone(path) || p.isPublished(path) || p.f.Writers(path) == folder.SomeWriters
+	})
+	if len(left) == 0 || len(p.writes) == 0 || p.isBesideDeclared() {
+		return nil
+	}
+
+	fate := "stays on this node"
+	if len(r.runs) == 1 {
+		fate, aside = "was set aside", left
+	}
+	var lines []string
+	for _, path := range left {
+		lines = append(lines, fmt.Sprintf("%q is not published, and %s; add it to the writes of the task that made it, which is one of these: %s",
+			path, fate, strings.Join(tasks, ", ")))
+	}
+	p.leftovers = listed(r.name, lines)
+	return aside
 }
 
 // markDeclared prepares a version for Folder.Put. While a run copies its files, or after it has been interrupted, all of them are held.
@@ -130,20 +113,6 @@ func (p *runFiles) arrivals() map[string]folder.File {
 	p.r.mu.Lock()
 	defer p.r.mu.Unlock()
 	return maps.Clone(p.arrived)
-}
-
-// awaitConsumed waits for the publication of the deliveries that the run has deleted in the meantime. They would otherwise become arrivals
-// only after the run, which could then neither publish their deletion nor put them back.
-func (p *runFiles) awaitConsumed(ctx context.Context) {
-	for began := time.Now(); p.origins != nil && time.Since(began) < publishTimeout; {
-		p.r.mu.Lock()
-		sending := p.r.changes.sending
-		p.r.mu.Unlock()
-		isConsumed := func(path string) bool { return p.mayWrite(path) && p.f.IsGone(path) }
-		if !slices.ContainsFunc(sending, isConsumed) || poll(ctx, began) != nil {
-			return
-		}
-	}
 }
 
 // releaseHeld queues for installation the versions that are held back for a run. The caller holds r.runsMu.

@@ -85,7 +85,7 @@ func withExports(t *testing.T, first, second string, test func(t *testing.T, m *
 }
 
 func TestRunSparesAnotherRunsTemporaryFileWhateverItsName(t *testing.T) {
-	for _, temporary := range []string{"tmp.Xq3zK1", "out/tmp.Xq3zK1", "out/.b.json.Xq3zK1", "out/sedXq3zK1", "tmp.Xq3zK1/rows"} {
+	for _, temporary := range []string{"tmp.Xq3zK1", "out/tmp.Xq3zK1", "out/.b.json.Xq3zK1", "out/sedXq3zK1", "tmp.Xq3zK1/rows", "out/a.csv.tmp"} {
 		for _, succeeds := range []bool{true, false} {
 			t.Run(fmt.Sprint(temporary, "/", succeeds), func(t *testing.T) {
 				withExports(t, "out/*.csv", "out/b.json", func(t *testing.T, m *machine, a, b *Run) {
@@ -109,26 +109,45 @@ func TestRunSparesAnotherRunsTemporaryFileWhateverItsName(t *testing.T) {
 func TestUndeclaredFileOfOneRunDoesNotFailAnother(t *testing.T) {
 	withExports(t, "a.csv", "b.csv", func(t *testing.T, m *machine, a, b *Run) {
 		m.write("forgotten", "of a")
-		for _, run := range []*Run{a, b} {
-			_, err := m.endProgram(run, true, false)
-			testkit.OK(t, err)
+		_, err := m.endProgram(a, true, false)
+		testkit.OK(t, err)
+		m.wantFiles("forgotten", "of a")
+
+		output, err := m.endProgram(b, true, false)
+		testkit.OK(t, err)
+		wantText(t, "the last run's output", output, `"forgotten" is not published, and was set aside`, "a, b")
+		if got := fmt.Sprint(m.aside()); got != "[forgotten=of a]" {
+			t.Errorf("%s is set aside, want the forgotten file", got)
 		}
 
 		// The declaration is missed once the task runs alone.
 		alone := m.beginProgramOf("a", RunConfig{Writes: []string{"documents/a.csv"}})
 		m.write("forgotten", "of a again")
-		_, err := m.endProgram(alone, true, false)
+		_, err = m.endProgram(alone, true, false)
 		wantText(t, "the error of a run that is alone", fmt.Sprint(err), "documents/forgotten")
 	})
 }
 
-func TestRunBesideAnotherStillFailsForAPublishedFileAndItsOwnTemporaryOne(t *testing.T) {
-	for _, path := range []string{"f", "a.csv.tmp"} {
-		withExports(t, "a.csv", "b.csv", func(t *testing.T, m *machine, a, b *Run) {
-			defer b.Close(false)
-			m.write(path, "changed")
-			_, err := m.endProgram(a, true, false)
-			wantText(t, "the error", fmt.Sprint(err), "documents/"+path)
-		})
-	}
+func TestLeftoverStaysWhileAnyOtherRunIsActive(t *testing.T) {
+	withExports(t, "a.csv", "b.csv", func(t *testing.T, m *machine, a, b *Run) {
+		m.write("forgotten", "of a")
+		direct := m.beginDirect()
+		defer direct.Close(false)
+		_, err := m.endProgram(a, true, false)
+		testkit.OK(t, err)
+
+		output, err := m.endProgram(b, true, false)
+		testkit.OK(t, err)
+		wantText(t, "the last run's output", output, `"forgotten" is not published, and stays`)
+		m.wantFiles("forgotten", "of a")
+	})
+}
+
+func TestRunBesideAnotherStillFailsForAPublishedFile(t *testing.T) {
+	withExports(t, "a.csv", "b.csv", func(t *testing.T, m *machine, a, b *Run) {
+		defer b.Close(false)
+		m.write("f", "changed")
+		_, err := m.endProgram(a, true, false)
+		wantText(t, "the error", fmt.Sprint(err), "documents/f")
+	})
 }

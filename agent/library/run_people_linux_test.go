@@ -25,6 +25,14 @@ func (m *machine) beginProgram(writes ...string) *Run {
 	return run
 }
 
+// withOutputLibrary runs a test on two nodes whose library is not writable.
+func withOutputLibrary(t *testing.T, test func(t *testing.T, a, b *machine)) {
+	inBubble(t, func(t *testing.T) {
+		_, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"f": "old"})
+		test(t, all[0], all[1])
+	})
+}
+
 // held returns what a node reports to another as held back, as "PATH TASK incoming|local".
 func (m *machine) held(asker *machine) (out []string) {
 	for _, f := range asker.Held(m.c.t.Context(), m.c.library().ID(), m.c.View().Revision(), []peer.ID{idOfNode(m.i)}) {
@@ -33,191 +41,11 @@ func (m *machine) held(asker *machine) (out []string) {
 	return out
 }
 
-func TestImporterConsumesADeliveryOnlyIfItSucceeds(t *testing.T) {
-	for _, end := range []string{"succeeds", "fails", "agent stops"} {
-		t.Run(end, func(t *testing.T) {
-			withSharedFolders(t, []string{"in/all.csv", "head"}, func(t *testing.T, a, b *machine) {
-				run := a.beginProgram("documents/in/*")
-				saveAsPerson(t, a.dir, "in/order.csv", "order")
-				sleepAndSettle(3 * time.Second)
-				a.write("in/all.csv", "head order")
-				a.unlink("in/order.csv")
-				if end == "agent stops" {
-					a.stop()
-				}
-				saveAsPerson(t, a.dir, "in/late.csv", "late")
-				if end == "agent stops" {
-					a.start(a.c)
-				} else {
-					_, err := a.endProgram(run, end == "succeeds", false)
-					testkit.OK(t, err)
-				}
-				sleepAndSettle(time.Minute)
-				want := []string{"in/all.csv", "head", "in/order.csv", "order", "in/late.csv", "late"}
-				if end == "succeeds" {
-					want[1], want[3] = "head order", ""
-				}
-				a.wantFiles(want...)
-				b.wantFiles(want...)
-			})
-		})
-	}
-}
-
-func TestDeliveryUnderAConsumedNameIsPublished(t *testing.T) {
-	for name, test := range map[string]struct{ published, consumed, succeeds, stops bool }{
-		"fails at once":            {},
-		"fails later":              {published: true},
-		"consumes it and fails":    {published: true, consumed: true},
-		"consumes it and succeeds": {published: true, consumed: true, succeeds: true},
-		"succeeds":                 {succeeds: true},
-		"agent stops":              {stops: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			skipWithoutCreationTimes(t)
-			withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
-				saveAsPerson(t, a.dir, "in/order.csv", "first")
-				run := a.beginProgram("documents/in/*")
-				a.unlink("in/order.csv")
-				if test.stops {
-					a.stop()
-				}
-				a.tick()
-				saveAsPerson(t, a.dir, "in/order.csv", "second")
-				if test.published {
-					sleepAndSettle(10 * time.Second)
-					b.wantFiles("in/order.csv", "second")
-				}
-				if test.consumed {
-					a.unlink("in/order.csv")
-				}
-				var output string
-				var err error
-				if test.stops {
-					a.start(a.c)
-				} else {
-					output, err = a.endProgram(run, test.succeeds, false)
-				}
-				testkit.OK(t, err)
-				sleepAndSettle(time.Minute)
-				want := "second"
-				if test.consumed && test.succeeds {
-					want = ""
-				}
-				a.wantFiles("in/order.csv", want)
-				b.wantFiles("in/order.csv", want)
-				kept := textsAtPlaces(t, output+strings.Join(a.changes.notes, "\n"))
-				if slices.Contains(kept, "first") == test.succeeds {
-					t.Errorf("the run has set aside %q, want the first order only after a failure", kept)
-				}
-			})
-		})
-	}
-}
-
-func skipWithoutCreationTimes(t *testing.T) {
-	var s unix.Statx_t
-	err := unix.Statx(unix.AT_FDCWD, t.TempDir(), 0, unix.STATX_BTIME, &s)
-	if err != nil || s.Mask&unix.STATX_BTIME == 0 {
-		t.Skip("the file system does not record when a file was created")
-	}
-}
-
-func TestFileThatAProgramEditsIsItsOutputDespiteItsOwner(t *testing.T) {
-	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
-		saveAsPerson(t, a.dir, "in/all.csv", "head")
-		run := a.beginProgram("documents/in/*")
-		a.tick()
-		testkit.OK(t, os.WriteFile(a.at("in/all.csv"), []byte("head and half a row"), 0))
-		sleepAndSettle(time.Minute)
-		b.wantFiles("in/all.csv", "head")
-		run.Close(false)
-		a.wantFiles("in/all.csv", "head")
-	})
-}
-
-func TestFileThatAProgramMovesIsItsOutputDespiteItsOwner(t *testing.T) {
-	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
-		saveAsPerson(t, a.dir, "in/order.csv", "order")
-		run := a.beginProgram("documents/in/*")
-		a.move("in/order.csv", "in/order.done")
-		sleepAndSettle(time.Minute)
-		b.wantFiles("in/order.csv", "order", "in/order.done", "")
-		run.Close(false)
-		a.wantFiles("in/order.csv", "order", "in/order.done", "")
-	})
-}
-
-func TestFileOfAnotherOwnerIsTheOutputOfAReload(t *testing.T) {
-	for _, writes := range [][]string{nil, {"documents/out/*"}} {
-		withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
-			run, err := a.beginRun(RunConfig{Writes: writes})
-			testkit.OK(t, err)
-			defer run.Close(false)
-			saveAsPerson(t, a.dir, "out/half.qvd", "by the engine")
-			sleepAndSettle(2 * time.Minute)
-			b.wantFiles("out/half.qvd", "")
-		})
-	}
-}
-
-func TestUndeclaredProgramHoldsBackNoDeliveryAndNamesTheRest(t *testing.T) {
-	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
-		run := a.beginProgram()
-		a.write("d/dump.sql", "half")
-		saveAsPerson(t, a.dir, "d/notes.sql", "saved")
-		saveAsPerson(t, a.dir, "d/Notes 10:30.sql", "an invalid name")
-		sleepAndSettle(15 * time.Second)
-		b.wantFiles("d/notes.sql", "saved", "d/dump.sql", "")
-		if got := a.held(b); !slices.Equal(got, []string{"d/dump.sql t local"}) {
-			t.Errorf("the node holds back %q, want only the program's file", got)
-		}
-		if output, err := a.endProgram(run, true, true); err != nil || !strings.Contains(output, "10:30") {
-			t.Errorf("a run with dependents ends with %q, %v; want a success that names the person's file", output, err)
-		}
-		b.wantFiles("d/dump.sql", "half")
-	})
-}
-
-func TestDeliveryDoesNotWaitForUnrelatedDeletions(t *testing.T) {
-	for name, consume := range map[string]func(*machine){
-		"an earlier deletion": func(m *machine) { m.unlink("in/1.csv"); sleepAndSettle(70 * time.Second) },
-		"another kind":        func(m *machine) { m.unlink("in/1.xml") },
-		"a move":              func(m *machine) { m.move("in/1.csv", "in/1.done") },
-	} {
-		t.Run(name, func(t *testing.T) {
-			withSharedFolders(t, []string{"in/1.csv", "first", "in/1.xml", "<first/>"}, func(t *testing.T, a, b *machine) {
-				defer a.beginProgram().Close(false)
-				outside := t.TempDir() // The file exists first, because a reused inode number would look like a rename.
-				saveAsPerson(t, outside, "2.csv", "second")
-				consume(a)
-				testkit.OK(t, os.Rename(filepath.Join(outside, "2.csv"), a.at("in/2.csv")))
-				sleepAndSettle(15 * time.Second)
-				b.wantFiles("in/1.csv", "first", "in/1.xml", "<first/>", "in/2.csv", "second")
-			})
-		})
-	}
-}
-
-func TestPersonsReplacementOutsideAllFoldersWaitsWholeForAProgram(t *testing.T) {
-	withSharedFolders(t, []string{"1.csv", "old"}, func(t *testing.T, a, b *machine) {
-		run := a.beginProgram()
-		saveAsPerson(t, a.dir, "2.csv", "the new one")
-		a.unlink("1.csv")
-		sleepAndSettle(2 * time.Minute)
-		b.wantFiles("1.csv", "old", "2.csv", "")
-		_, err := a.endProgram(run, true, false)
-		testkit.OK(t, err)
-		sleepAndSettle(time.Second)
-		b.wantFiles("1.csv", "", "2.csv", "the new one")
-	})
-}
-
 func TestRefusedEditNeverRepeatsAProgram(t *testing.T) {
 	for _, hasDependents := range []bool{false, true} {
 		withSharedFolders(t, []string{"video", "small"}, func(t *testing.T, a, _ *machine) {
 			a.c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 8})
-			run := a.beginProgram()
+			run := a.beginDirect()
 			a.write("video", "more than the quota")
 			output, err := a.endProgram(run, true, hasDependents)
 			if (err != nil) != hasDependents || isRetried(err) || !strings.Contains(fmt.Sprint(output, err), `"video"`) {
@@ -229,7 +57,7 @@ func TestRefusedEditNeverRepeatsAProgram(t *testing.T) {
 }
 
 func TestProgramsPublicationIsRepeatedInsteadOfItsWork(t *testing.T) {
-	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
+	withOutputLibrary(t, func(t *testing.T, a, b *machine) {
 		run := a.beginProgram("documents/out/*")
 		defer run.Close(false)
 		a.write("out/report", "done")
@@ -246,8 +74,8 @@ func TestProgramsPublicationIsRepeatedInsteadOfItsWork(t *testing.T) {
 }
 
 func TestUploadWaitsOnlyForAFileThatTheRunHasChangedOrOpened(t *testing.T) {
-	forBothModes(t, func(t *testing.T, mode string) {
-		_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"r/idle": "old", "r/written": "old", "r/open": "old"})
+	inBubble(t, func(t *testing.T) {
+		_, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"r/idle": "old", "r/written": "old", "r/open": "old"})
 		a, b := all[0], all[1]
 		run := a.beginProgram("documents/r/*")
 		a.write("r/written", "of the run")
@@ -281,22 +109,6 @@ func TestUploadThatARunOverwritesSurvivesOnASingleNode(t *testing.T) {
 		run.Close(false)
 		a.wantFiles("r/rates", "uploaded")
 	})
-}
-
-func TestRunWaitsForASlowUploadForAsLongAsItMayBeLate(t *testing.T) {
-	for patience, begins := range map[time.Duration]bool{time.Minute: false, time.Hour: true} {
-		withSharedFolders(t, []string{"in/a", "old"}, func(t *testing.T, a, _ *machine) {
-			upload := a.openForWriting("in/large")
-			defer time.AfterFunc(4*time.Minute, func() { upload.Close() }).Stop()
-			run, err := a.beginRun(RunConfig{Writes: []string{"documents/in/*"}, Patience: patience})
-			if err == nil {
-				run.Close(false)
-			}
-			if (err == nil) != begins {
-				t.Errorf("with a patience of %s, BeginRun = %v; want it to begin: %t", patience, err, begins)
-			}
-		})
-	}
 }
 
 func TestOutputOfAFailedRunIsKeptForAWeek(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -96,10 +95,9 @@ func (run *Run) publish(ctx context.Context, commit func(context.Context, []fsm.
 	var changed []*runFiles
 	stray := &StrayError{}
 	for _, p := range run.parts {
-		if p.implicit { // Flush has checked it.
+		if p.implicit || p.r.shared.Load() { // Flush has checked it, or it has become writable.
 			continue
 		}
-		p.awaitConsumed(ctx)
 		wrote, strays, now, err := p.changed(ctx)
 		if err == nil {
 			err = p.checkVisible(now)
@@ -170,7 +168,6 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, now fol
 	}
 	slices.Sort(paths)
 	paths = journalsAsDatabases(p.f, slices.DeleteFunc(slices.Compact(paths), now.Skipped.Hides))
-	shared := p.r.shared.Load()
 	ignore := p.ignored()
 	p.r.runsMu.RLock() // With the lock, another run's files are either still reserved or already installed.
 	defer p.r.runsMu.RUnlock()
@@ -180,9 +177,7 @@ func (p *runFiles) changed(ctx context.Context) (wrote, strays []string, now fol
 	}
 	for _, path := range paths {
 		switch {
-		case untouched[path], Ignores(ignore, path), p.r.isWritten(path, p), slices.Contains(p.open, path):
-		// In a shared folder, a change that the run has not declared counts as a user's, and is left to the watcher.
-		case shared && (!p.mayWrite(path) || p.f.IsSideFile(path) || p.isDelivery(path)):
+		case untouched[path], Ignores(ignore, path), p.r.isWritten(path, p):
 		case p.mayWrite(path):
 			wrote = append(wrote, path)
 		case glob.Generated(path): // Python writes its caches next to any script that it runs.
@@ -212,45 +207,6 @@ func (p *runFiles) wasTemporary(path string) bool {
 func (p *runFiles) isPublished(path string) bool {
 	_, there := p.r.libs.cfg.Node.View().File(p.r.id, path).Present()
 	return there
-}
-
-// spare reports whether a new, undeclared file may be another run's temporary file. If so, it tells the runs in the folder, because the
-// last of them to end would otherwise be blamed for a file that an earlier one has left. The caller holds r.runsMu.
-func (p *runFiles) spare(path string) bool {
-	if isNamedAfter(p.writes, path) || p.isPublished(path) {
-		return false
-	}
-
-	p.r.mu.Lock()
-	defer p.r.mu.Unlock()
-
-	isSpared := p.spared[path]
-	for _, other := range p.r.runs {
-		isSpared = isSpared || other != p && len(other.writes) > 0
-	}
-	if !isSpared {
-		return false
-	}
-
-	for _, run := range p.r.runs {
-		run.spared[path] = true
-	}
-	return true
-}
-
-// isNamedAfter reports whether a name differs from a match of case-folded patterns only by an added or replaced last extension, as out/a.csv.tmp and
-// out/a.tmp do from out/a.csv.
-func isNamedAfter(patterns []string, name string) bool {
-	if path.Ext(name) == "" {
-		return false
-	}
-
-	stemOf := func(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
-	stem := stemOf(fsm.FoldPath(name))
-	return slices.ContainsFunc(patterns, func(pattern string) bool {
-		hasName := path.Base(stemOf(pattern)) != "*" // Without its extension, out/*.csv would match any file.
-		return glob.Matches(pattern, stem) || hasName && glob.Matches(stemOf(pattern), stem)
-	})
 }
 
 // differences returns the sorted paths that were added, changed or removed.
@@ -291,8 +247,7 @@ func (p *runFiles) take(ctx context.Context, wrote []string, now folder.Listing)
 	for _, path := range wrote {
 		was, there := p.kept[path]
 		_, isFile := now.Files[path]
-		isConsumed := !isFile && (!there || p.isRedelivered(path))
-		if file, ok := arrived[path]; ok && isConsumed {
+		if file, ok := arrived[path]; ok && !isFile && !there {
 			was, there = file, !file.Deleted
 		}
 		row := v.File(p.r.id, path)

@@ -90,26 +90,3 @@ func TestPublishRejectsWrongSizeAndFillsInMissingSize(t *testing.T) {
 		c.eventually(time.Minute, "the file on both", func() bool { return other.file("a") == "one" })
 	})
 }
-
-func TestTemporaryNamesDifferOnlyInTheLastExtension(t *testing.T) {
-	for _, test := range []struct {
-		pattern, name string
-		want          bool
-	}{
-		{"out/a.csv", "out/a.csv.tmp", true},
-		{"out/a.csv", "out/A.part", true},
-		{"out/a", "out/a.tmp", true},
-		{"out/a-*.csv", "out/a-1.csv.tmp", true},
-		{"out/*.csv", "out/a.csv.tmp", true},
-		{"out/*.csv", "out/tmp.Xq3zK1", false},
-		{"out/a.csv", "out/a", false},
-		{"out/a.csv", "out/a.tmp.csv", false},
-		{"out/a.csv", "out/.a.csv.tmp", false},
-		{"out/a.csv", "out/b.csv.tmp", false},
-		{"out.d/a", "out.tmp", false},
-	} {
-		if got := isNamedAfter([]string{fsm.FoldPath(test.pattern)}, test.name); got != test.want {
-			t.Errorf("isNamedAfter(%q, %q) = %t, want %t", test.pattern, test.name, got, test.want)
-		}
-	}
-}

@@ -32,7 +32,7 @@ func (p *runFiles) owns(dir string) bool {
 
 // checkName fails if the run cannot add a path to the library.
 func (p *runFiles) checkName(name string) error {
-	if err := checkName(name); err != nil && (p.r.shared.Load() || fsm.CheckPath(name) != nil) {
+	if err := fsm.CheckPath(name); err != nil {
 		return unfitError{fmt.Errorf("%q cannot be published: %w", p.r.name+"/"+name, err)}
 	}
 	return nil

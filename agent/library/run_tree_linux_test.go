@@ -2,7 +2,6 @@ package library
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,7 +12,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
-	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -72,8 +70,8 @@ func wantTrees(t *testing.T, all []*machine, want map[string]string) {
 }
 
 func TestRunThatDeclaresOnlySomeFilesKeepsAndRemovesTheirDirectory(t *testing.T) {
-	forBothModes(t, func(t *testing.T, mode string) {
-		_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"in/eu/a.csv": "row"})
+	inBubble(t, func(t *testing.T) {
+		_, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"in/eu/a.csv": "row"})
 		testkit.OK(t, all[0].runTask("in/*.csv", func() { all[0].unlink("in/eu/a.csv") }))
 		all[1].failTask("in/*.csv", func() { all[1].unlink("in/eu") })
 		wantTrees(t, all, map[string]string{"in": isDirectory, "in/eu": isDirectory})
@@ -92,8 +90,8 @@ func TestWhatCannotBeReplicatedFailsEveryRunWithItsName(t *testing.T) {
 			os.Symlink("v2", m.at("out/v1"))
 		},
 	} {
-		forBothModes(t, func(t *testing.T, mode string) {
-			_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"out/v1/a": "row"})
+		inBubble(t, func(t *testing.T) {
+			_, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"out/v1/a": "row"})
 			a, before := all[0], treeAt(t, all[0].dir)
 			testkit.OK(t, os.Symlink("v1", a.at("../link")))
 			for range 2 {
@@ -108,8 +106,8 @@ func TestWhatCannotBeReplicatedFailsEveryRunWithItsName(t *testing.T) {
 }
 
 func TestFailedRunLeavesNoLinkBesideItsPatternAndKeepsAnUnpublishedDirectory(t *testing.T) {
-	forBothModes(t, func(t *testing.T, mode string) {
-		_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"out/a.csv": "row"})
+	inBubble(t, func(t *testing.T) {
+		_, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"out/a.csv": "row"})
 		a := all[0]
 		testkit.OK(t, os.Mkdir(a.at("out/archive"), 0o755))
 		before := treeAt(t, a.dir)
@@ -122,8 +120,8 @@ func TestFailedRunLeavesNoLinkBesideItsPatternAndKeepsAnUnpublishedDirectory(t *
 }
 
 func TestFailedRunKeepsItsLogAndSaysWhere(t *testing.T) {
-	forBothModes(t, func(t *testing.T, mode string) {
-		_, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"out/job.log": "started"})
+	inBubble(t, func(t *testing.T) {
+		_, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"out/job.log": "started"})
 		a, before := all[0], treeAt(t, all[0].dir)
 		for _, cause := range []string{"the database refused", "no input"} {
 			run := a.beginTask("out/")
@@ -138,24 +136,6 @@ func TestFailedRunKeepsItsLogAndSaysWhere(t *testing.T) {
 	})
 }
 
-func TestRunLeavesAnOpenUploadToTheWatcher(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		_, all := stampCluster(t, fsm.ModeFolder, time.Unix(1e9, 0), map[string]string{"in/a": "old"})
-		a, upload := all[0], (*os.File)(nil)
-		testkit.OK(t, a.runTask("in", func() {
-			a.write("in/a", "new")
-			upload, _ = os.Create(a.at("in/upload"))
-			upload.WriteString("half")
-		}))
-		all[1].wantFiles("in/a", "new", "in/upload", "")
-		upload.WriteString(", and the rest")
-		upload.Close()
-		sleepAndSettle(time.Minute)
-		all[1].wantFiles("in/upload", "half, and the rest")
-		a.wantReport("")
-	})
-}
-
 func TestTaskThatWritesNothingLeavesPeoplesFilesAlone(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		_, all := stampCluster(t, fsm.ModeFolder, time.Unix(1e9, 0), map[string]string{"notes/a": "old"})
@@ -165,29 +145,6 @@ func TestTaskThatWritesNothingLeavesPeoplesFilesAlone(t *testing.T) {
 			sleepAndSettle(10 * time.Second)
 			all[1].wantFiles("notes/b", "new")
 		}))
-	})
-}
-
-func TestDataSetNamedLikeLogsIsNotDoubled(t *testing.T) {
-	testtier.Cluster(t, "takes more than a second")
-	inBubble(t, func(t *testing.T) {
-		old := map[string]string{}
-		for i := range 25 {
-			old[fmt.Sprint("set/old", i, ".ndjson")] = "row"
-		}
-		_, all := stampCluster(t, fsm.ModeFolder, time.Unix(1e9, 0), old)
-		before := treeAt(t, all[1].dir)
-		run, err := all[0].beginRun(RunConfig{})
-		testkit.OK(t, err)
-		all[0].write("set/new.ndjson", "rows")
-		sleepAndSettle(20 * time.Second)
-		for name := range old {
-			all[0].unlink(name)
-		}
-		sleepAndSettle(20 * time.Second)
-		run.Close(false)
-		sleepAndSettle(2 * time.Minute)
-		wantTrees(t, all[1:], before)
 	})
 }
 

@@ -53,32 +53,28 @@ func stampCluster(t *testing.T, mode string, at time.Time, files map[string]stri
 // A loader that reads the files newer than its stamp would repeat rows if a node lacked the new time. It would skip rows if a failed run
 // left its time.
 func TestStampFileHasTheTimeOfTheLastSuccessfulRunOnEveryNode(t *testing.T) {
-	for _, mode := range []string{fsm.ModePublish, fsm.ModeFolder} {
-		t.Run(mode, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				want := time.Unix(1e9, 0)
-				c, all := stampCluster(t, mode, want, map[string]string{"out/stamp": ""})
-				for i, step := range []struct {
-					seconds  int64
-					succeeds bool
-				}{{1e9 + 1, true}, {1e9 + 2, true}, {1e9 + 3, false}, {1e9 + 4, false}, {0, true}, {1e9 + 5, false}, {1e9 + 6, true}} {
-					m, at := all[i%2], time.Unix(step.seconds, 0)
-					run, err := m.beginRun(RunConfig{Writes: []string{"documents/out/*"}})
-					testkit.OK(t, err)
-					if m.touch("out/stamp", at); step.succeeds {
-						want = at
-						testkit.OK(t, run.Publish(t.Context(), c.commitRun))
-					}
-					run.Close(false)
-					sleepAndSettle(time.Minute)
-					wantModified(t, all, "out/stamp", want)
-				}
-				for _, m := range all {
-					m.wantReport("")
-				}
-			})
-		})
-	}
+	inBubble(t, func(t *testing.T) {
+		want := time.Unix(1e9, 0)
+		c, all := stampCluster(t, fsm.ModePublish, want, map[string]string{"out/stamp": ""})
+		for i, step := range []struct {
+			seconds  int64
+			succeeds bool
+		}{{1e9 + 1, true}, {1e9 + 2, true}, {1e9 + 3, false}, {1e9 + 4, false}, {0, true}, {1e9 + 5, false}, {1e9 + 6, true}} {
+			m, at := all[i%2], time.Unix(step.seconds, 0)
+			run, err := m.beginRun(RunConfig{Writes: []string{"documents/out/*"}})
+			testkit.OK(t, err)
+			if m.touch("out/stamp", at); step.succeeds {
+				want = at
+				testkit.OK(t, run.Publish(t.Context(), c.commitRun))
+			}
+			run.Close(false)
+			sleepAndSettle(time.Minute)
+			wantModified(t, all, "out/stamp", want)
+		}
+		for _, m := range all {
+			m.wantReport("")
+		}
+	})
 }
 
 func TestTouchOnAnotherNodeDoesNotFailARun(t *testing.T) {
@@ -148,25 +144,23 @@ func TestLaterOfTwoConcurrentTouchesWins(t *testing.T) {
 }
 
 func TestRunBeginsWithThePublishedTimeOfItsStamp(t *testing.T) {
-	for _, mode := range []string{fsm.ModePublish, fsm.ModeFolder} {
-		inBubble(t, func(t *testing.T) {
-			c, all := stampCluster(t, mode, time.Unix(1e9, 0), map[string]string{"stamp": ""})
-			held, err := os.OpenFile(all[1].at("stamp"), os.O_WRONLY, 0)
-			testkit.OK(t, err)
-			defer held.Close()
-			want, cfg := time.Unix(1e9+1, 0), RunConfig{Writes: []string{"documents/stamp"}}
-			run, err := all[0].beginRun(cfg)
-			testkit.OK(t, err)
-			all[0].touch("stamp", want)
-			testkit.OK(t, run.Publish(t.Context(), c.commitRun))
-			sleepAndSettle(time.Minute)
-			testkit.OK(t, held.Close())
-			run, err = all[1].beginRun(cfg)
-			testkit.OK(t, err)
-			defer run.Close(false)
-			wantModified(t, all, "stamp", want)
-		})
-	}
+	inBubble(t, func(t *testing.T) {
+		c, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"stamp": ""})
+		held, err := os.OpenFile(all[1].at("stamp"), os.O_WRONLY, 0)
+		testkit.OK(t, err)
+		defer held.Close()
+		want, cfg := time.Unix(1e9+1, 0), RunConfig{Writes: []string{"documents/stamp"}}
+		run, err := all[0].beginRun(cfg)
+		testkit.OK(t, err)
+		all[0].touch("stamp", want)
+		testkit.OK(t, run.Publish(t.Context(), c.commitRun))
+		sleepAndSettle(time.Minute)
+		testkit.OK(t, held.Close())
+		run, err = all[1].beginRun(cfg)
+		testkit.OK(t, err)
+		defer run.Close(false)
+		wantModified(t, all, "stamp", want)
+	})
 }
 
 // Earlier releases left the time of a run's stamp on its own node, where the next run relies on it.
@@ -219,7 +213,9 @@ func TestUpgradeNeitherPublishesNorTakesBackTheTimesOfLevel12(t *testing.T) {
 		a.start(c)
 		sleepAndSettle(time.Minute)
 		testkit.OK(t, a.runTask("out/*", func() {}))
-		a.failTask("out/*", func() { a.touch("out/rows", third) })
+		if mode == fsm.ModePublish {
+			a.failTask("out/*", func() { a.touch("out/rows", third) })
+		}
 		if a.sweepNow(); c.library().Latest != before {
 			t.Errorf("the library has revision %d after the upgrade, want still %d", c.library().Latest, before)
 		}

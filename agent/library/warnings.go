@@ -80,8 +80,8 @@ func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 	return slices.Concat(out, r.loop.aside, r.eventWarnings(now))
 }
 
-// asideWarnings returns the warnings about the files that were set aside, and about the runs that were undone.
-func (r *replica) asideWarnings(f *folder.Folder) (out []fsm.CarrierWarning) {
+// asideWarnings returns the warning about the files that were set aside, if any.
+func (r *replica) asideWarnings(f *folder.Folder) []fsm.CarrierWarning {
 	all, err := f.Aside()
 	if err != nil {
 		r.log.Debug().Err(err).Msg("cannot list all files that were set aside")
@@ -91,21 +91,10 @@ func (r *replica) asideWarnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 		files.add(a.Path, "")
 	}
 
-	var texts []string
-	if files.files > 0 {
-		texts = append(texts, files.text("set aside"))
+	if files.files == 0 {
+		return nil
 	}
-	if text := undoneWarning(f); text != "" {
-		texts = append(texts, text)
-	}
-	if len(texts) > 0 {
-		out = append(out, fsm.CarrierWarning{Code: api.WarnLibrarySetAside, Text: strings.Join(texts, "; ")})
-	}
-
-	if text := r.spaceWarning(f); text != "" {
-		out = append(out, fsm.CarrierWarning{Code: api.WarnLibrarySetAside, Text: text})
-	}
-	return out
+	return []fsm.CarrierWarning{{Code: api.WarnLibrarySetAside, Text: files.text("set aside")}}
 }
 
 // event is something that has happened to a run, and that a warning reports for eventLife.

@@ -30,7 +30,10 @@ type exemption struct {
 func (w *watchedFolder) exempt(cfg RunConfig) {
 	r := w.r
 	r.mu.Lock()
-	record := folder.Attempt{Fence: cfg.Fence, Task: cfg.Task, Direct: cfg.Direct, Waiting: slices.Sorted(slices.Values(r.changes.lost))}
+	record := folder.Attempt{Fence: cfg.Fence, Task: cfg.Task, Direct: cfg.SaysDirect, Waiting: slices.Sorted(slices.Values(r.changes.lost))}
+	if !cfg.Direct {
+		record.Only = w.writes
+	}
 	w.exemption = &exemption{Attempt: record, f: w.f}
 	r.changes.exemptions = append(r.changes.exemptions, w.exemption)
 	r.mu.Unlock()
@@ -71,7 +74,8 @@ func (w *watcher) markExempt(whole time.Time) (over []*exemption) {
 		for path, s := range w.seen {
 			_, wasWaiting := slices.BinarySearch(e.Waiting, path)
 			isOpen := !e.closed && e.f == w.f
-			if isOpen && s.Gone && !wasWaiting && s.exempt == nil {
+			isCovered := len(e.Only) == 0 || matchesAny(e.Only, path)
+			if isOpen && isCovered && s.Gone && !wasWaiting && s.exempt == nil {
 				s.exempt = e
 			}
 			if isOpen && wasWaiting && r.changes.gone != nil {
@@ -95,7 +99,7 @@ func (w *watcher) endExemption(e *exemption) {
 	r := w.r
 	text := r.massDeletion(e.Task, e.Fence)
 
-	// A direct task has said that it may delete files, so only its output mentions them.
+	// Such a task has said that it may delete files, so only its output mentions them.
 	if text != "" && !e.Direct {
 		r.noteEvent(api.WarnLibraryEmptied, text)
 	}

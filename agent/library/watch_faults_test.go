@@ -16,7 +16,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -44,38 +43,16 @@ func failedRun(t *testing.T, c *cluster, m *machine, writes string, during func(
 	run.Close(false)
 }
 
-func TestOutputOfFailedRunIsNotPublishedWhileItAwaitsRevert(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c, all := sharedCluster(t, 2)
-		a, b := all[0], all[1]
-		b.write("sales", "v0")
-		time.Sleep(time.Minute)
-		failedRun(t, c, a, "documents/sales", func() {
-			a.write("sales", "half")
-			// Force the old version to be downloaded again.
-			if err := os.Remove(filepath.Join(a.dir, ".usher", "past", content.ID(sum("v0")).String())); err != nil {
-				t.Error(err)
-			}
-		})
-		time.Sleep(5 * time.Minute)
-		if a.file("sales") != "v0" || b.file("sales") != "v0" {
-			t.Errorf("the nodes have %q and %q, want v0 on both", a.file("sales"), b.file("sales"))
-		}
-	})
-}
-
-// A task run writes a file with an old modification time, as unpacking an archive would, and the agent restarts before the run ends. The
-// file must be set aside, and not published as a user's change.
+// A run of an earlier release writes a declared file with an old modification time, as unpacking an archive would, and the agent is
+// upgraded before the run ends. The file must be set aside, and not published as a user's change.
 func TestBackdatedOutputOfInterruptedRunIsNotPublished(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
-		run, err := a.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}})
-		testkit.OK(t, err)
+		a.stop()
+		a.write(".usher/runs/1", fmt.Sprintf("[%q]", fsm.FoldPath("qvd/*")))
 		a.write("qvd/new", "of a failed run")
 		testkit.OK(t, os.Chtimes(filepath.Join(a.dir, "qvd/new"), time.Time{}, time.Unix(6e8, 1)))
-		run.Close(true)
-		a.stop()
 		a.start(c)
 		time.Sleep(5 * time.Minute)
 		if got := all[1].file("qvd/new"); got != "" || !a.preserves("qvd/new", "of a failed run") {
@@ -122,27 +99,6 @@ func TestFilesSavedByUsersAfterAFailedRunAreKept(t *testing.T) {
 	})
 }
 
-func TestFilesSavedByUsersDuringAFailedRunAreSetAside(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c, all := sharedCluster(t, 2)
-		a := all[0]
-		a.write("qvd/list.csv", "v0")
-		c.eventually(time.Minute, "file", func() bool { return all[1].file("qvd/list.csv") == "v0" })
-		failedRun(t, c, a, "documents/qvd/*", func() {
-			a.write("qvd/list.csv", "Ada's work")
-			a.write("qvd/new.csv", "Ada's new file")
-			time.Sleep(5 * time.Second)
-		})
-		time.Sleep(time.Minute)
-		if !a.preserves("qvd/list.csv", "Ada's work") {
-			t.Error("the user's change to a file was lost, want it preserved")
-		}
-		if !a.preserves("qvd/new.csv", "Ada's new file") {
-			t.Error("the user's new file was lost, want it preserved")
-		}
-	})
-}
-
 func TestFileStaysDeletedAfterEarlierDeletionFailedAndWasUndone(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -166,17 +122,6 @@ func TestFileStaysDeletedAfterEarlierDeletionFailedAndWasUndone(t *testing.T) {
 		if a.file("f")+b.file("f") != "" {
 			t.Errorf("after the deletion, the nodes have %q and %q, want no file", a.file("f"), b.file("f"))
 		}
-	})
-}
-
-func TestRunDoesNotWaitForIgnoredFiles(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c, all := sharedCluster(t, 1)
-		all[0].write("qvd/x.tmp", "ignored")
-		time.Sleep(time.Minute)
-		run, err := all[0].BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}})
-		testkit.OK(t, err)
-		run.Close(false)
 	})
 }
 
@@ -466,32 +411,6 @@ func TestPublishingBacksOffAndWarnsWhileTooFewDisksAreAvailable(t *testing.T) {
 			t.Errorf("%d commands in 10 minutes and the problem %q, want at most 60 and \"needs 2\"", n, all[0].problem())
 		}
 	})
-}
-
-func TestInvalidFileNameFailsOnlyTheRunThatDeclaresIt(t *testing.T) {
-	for path, want := range map[string]string{"qvd/what?": `"documents/qvd/what?" cannot be published`, "what?": "commit was reached"} {
-		inBubble(t, func(t *testing.T) {
-			c, all := sharedCluster(t, 1)
-			a := all[0]
-			run, err := a.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}})
-			testkit.OK(t, err)
-			a.write("qvd/run", "the run's")
-			a.write(path, "Ada's")
-			_, err = run.Flush(t.Context(), true, true)
-			testkit.OK(t, err)
-			err = run.Publish(t.Context(), func(context.Context, []fsm.RunFiles) (fsm.Result, error) {
-				return fsm.Result{}, errors.New("commit was reached")
-			})
-			run.Close(false)
-			time.Sleep(time.Minute)
-			if !a.preserves(path, "Ada's") {
-				t.Errorf("after the run, %s is lost, want it in place or set aside", path)
-			}
-			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("with %s, Publish = %v, want %s", path, err, want)
-			}
-		})
-	}
 }
 
 func TestGradualMassDeletionNeedsConfirmation(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 
 // result is the outcome of an attempt to publish a change.
 type result struct {
-	idle    bool        // skipped, because a run may write the file or the cluster has a newer version
+	idle    bool        // skipped, because the cluster has a newer version
 	refused string      // why the library rejects the change
 	taken   folder.File // the file's copy, which the next attempt reuses
 	spoiled bool        // a program wrote to the file during the copy
@@ -217,7 +217,7 @@ type proposal struct {
 func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	v := w.r.libs.cfg.Node.View()
 	is := v.File(w.r.id, p.Path)
-	if w.isReserved(p.Path) || outdated(p.Base, is) {
+	if outdated(p.Base, is) {
 		p.result.idle = true
 		return false, nil
 	}
@@ -249,10 +249,6 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 		p.result.spoiled = true // A program has begun to save the file again, so the copy may be incomplete.
 		w.r.release(p.file.Content)
 		return false, nil
-	case w.isReserved(p.Path): // A run has replaced a delivery just before the copy.
-		w.r.release(p.file.Content)
-		p.result.idle = true
-		return false, nil
 	// For example, the file has just been changed back to the published version.
 	case isUnchanged(w.f, p.file, p.Base, p.Was):
 		w.r.release(p.file.Content)
@@ -263,18 +259,11 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 		p.result.idle = true
 		return false, nil
 	}
-	w.r.noteDelivery(p.Path)
 	p.result.taken = p.file
 	p.change.Deleted = false
 	p.change.Content, p.change.Size = fsm.Content(p.file.Content), p.file.Size
 	p.change.Changed, p.change.Executable = modifiedStamp(p.file), p.file.Executable
 	return true, nil
-}
-
-func (w *watcher) isReserved(path string) bool {
-	w.r.runsMu.RLock()
-	defer w.r.runsMu.RUnlock()
-	return w.r.isReserved(path)
 }
 
 // noteSending tells runs which paths are being published.

@@ -90,7 +90,7 @@ func pairMoves(all []*pendingChange) {
 
 // isConsumed reports whether a file has moved into another, validly named directory during a direct run.
 func (s *pendingChange) isConsumed() bool {
-	isDirect := s.direct || s.exempt != nil && s.exempt.Direct // Only the exemption survives a crash.
+	isDirect := s.direct || s.exempt != nil // Only the exemption survives a crash.
 	dir := path.Dir(s.movedTo)
 	return isDirect && dir != path.Dir(s.Path) && checkName(path.Join(dir, path.Base(s.Path))) == nil
 }

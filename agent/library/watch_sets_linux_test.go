@@ -7,22 +7,23 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/fsm"
 )
 
 func TestReplacementByAProgramIsPublishedAsOneChange(t *testing.T) {
-	withSharedFolders(t, []string{"d/old.csv", "old"}, func(_ *testing.T, a, b *machine) {
-		// Neither file may get the old one's inode, which would make it a rename.
+	withSharedFolders(t, []string{"d/old.csv", "old", "e/other", "old"}, func(_ *testing.T, a, b *machine) {
+		// No file may get the old one's inode, which would make it a rename.
 		a.write("../new", "new rows")
 		a.write("../notes", "saved")
+		a.write("../marker", "done")
 		a.unlink("d/old.csv")
 		sleepAndSettle(3 * time.Second)
 		a.move("../new", "d/new.csv")
-		a.move("../notes", "d/notes.txt")
+		a.move("../notes", "e/notes.txt")
+		a.move("../marker", "d/_SUCCESS")
 		sleepAndSettle(3 * time.Second)
-		b.wantFiles("d/old.csv", "old", "d/new.csv", "", "d/notes.txt", "saved")
+		b.wantFiles("d/old.csv", "old", "d/new.csv", "", "d/_SUCCESS", "", "e/notes.txt", "saved")
 		sleepAndSettle(stableDeleted)
-		b.wantFiles("d/old.csv", "", "d/new.csv", "new rows")
+		b.wantFiles("d/old.csv", "", "d/new.csv", "new rows", "d/_SUCCESS", "done")
 	})
 }
 
@@ -43,43 +44,6 @@ func TestHeldBackReplacementIsSetAsideIfAnotherNodeReplacesTheSet(t *testing.T) 
 		if got := fmt.Sprint(a.aside()); b.file("d/a.csv") != "" || got != "[d/a.csv=from a]" {
 			t.Errorf("the other node has %q in d/a.csv and %s is set aside, want that file only set aside", b.file("d/a.csv"), got)
 		}
-	})
-}
-
-func TestSavesWaitOnlyBrieflyForARunThatDeclaresNoFiles(t *testing.T) {
-	withSharedFolders(t, []string{"docs/a", "old", "next/b", "old", "out/run.log", "li"}, func(t *testing.T, a, b *machine) {
-		run, err := a.beginRun(RunConfig{})
-		testkit.OK(t, err)
-		defer run.Close(false)
-		a.write("docs/a", "saved")
-		a.write("next/b", "saved")
-		a.write("out/new", "of the run")
-		a.write("out/run.log", "line")
-		sleepAndSettle(time.Second)
-		next, err := a.BeginRun(t.Context(), RunConfig{Task: "u", Fence: a.c.View().Revision() - 1, Writes: []string{"documents/next/*"}})
-		testkit.OK(t, err)
-		next.Close(false)
-		sleepAndSettle(time.Second)
-		b.wantFiles("docs/a", "old", "next/b", "saved", "out/run.log", "line")
-		sleepAndSettle(2 * maxUnstable)
-		b.wantFiles("docs/a", "saved", "out/new", "")
-		if a.reported() != "" {
-			t.Errorf("while the run works, the node reports %q, want no warning", a.reported())
-		}
-
-		idle, err := a.beginRun(RunConfig{})
-		testkit.OK(t, err)
-		_, err = idle.Flush(t.Context(), true, false)
-		testkit.OK(t, err)
-		b.wantFiles("out/new", "")
-
-		short, err := a.beginRun(RunConfig{})
-		testkit.OK(t, err)
-		a.write("out/second", "of the short run")
-		if note, err := short.Flush(t.Context(), true, false); err != nil || note != "" {
-			t.Errorf("Flush of a short run = %q, %v; want its file published while the long run works", note, err)
-		}
-		b.wantFiles("out/new", "of the run", "out/second", "of the short run")
 	})
 }
 
@@ -148,26 +112,6 @@ func TestSavesSurviveIfAnotherNodeDeletesOrRenamesHeldBackFiles(t *testing.T) {
 	})
 }
 
-func TestRetryWaitsOnlyForDeletionsSinceTheFailedAttemptBegan(t *testing.T) {
-	testtier.Cluster(t, "takes more than a second")
-	for ago, fails := range map[time.Duration]bool{time.Second: false, 2 * time.Minute: true} {
-		withHeldBackDeletions(t, func(t *testing.T, a, _ *machine) {
-			failed := &fsm.Occurrence{Task: "t", Node: idOfNode(1), State: fsm.OccurrenceFailed, Started: fsm.StampOf(time.Now().Add(-ago))}
-			run, err := a.beginRun(RunConfig{Earlier: []*fsm.Occurrence{failed}})
-			testkit.OK(t, err)
-			_, err = run.Flush(t.Context(), false, false)
-			testkit.OK(t, err)
-			// The state shows only the last failure, so the node must remember the deletions of the one before.
-			failed.Started = fsm.StampOf(time.Now())
-			run, err = a.beginRun(RunConfig{Earlier: []*fsm.Occurrence{failed}})
-			testkit.OK(t, err)
-			if _, err := run.Flush(t.Context(), true, false); (err != nil) != fails {
-				t.Errorf("with a first failure %s ago, Flush = %v; want an error: %t", ago, err, fails)
-			}
-		})
-	}
-}
-
 func TestPuttingBackFailsOnlyARunWhoseChangesItUndoes(t *testing.T) {
 	for path, fails := range map[string]bool{"out/new.csv": false, "d/new.csv": true} {
 		withHeldBackDeletions(t, func(t *testing.T, a, _ *machine) {
@@ -206,23 +150,5 @@ func TestPuttingBackARunsReplacementAlsoRestoresItsManifest(t *testing.T) {
 		for _, m := range []*machine{a, b} {
 			m.wantFiles("d/manifest.json", "old", "d/0.csv", "old", "d/new.csv", "")
 		}
-	})
-}
-
-func TestInvalidNameHoldsBackARunsManifestUntilItIsCorrected(t *testing.T) {
-	withSharedFolders(t, []string{"d/manifest.json", "old", "d/old.csv", "old"}, func(t *testing.T, a, b *machine) {
-		run, err := a.beginRun(RunConfig{})
-		testkit.OK(t, err)
-		a.write("d/a:b.csv", "new rows")
-		a.write("d/manifest.json", "of the run")
-		a.unlink("d/old.csv")
-		if _, err := run.Flush(t.Context(), true, false); err == nil {
-			t.Error("Flush succeeded, want an error for the invalid name")
-		}
-		sleepAndSettle(2 * time.Minute)
-		b.wantFiles("d/manifest.json", "old", "d/old.csv", "old")
-		a.move("d/a:b.csv", "d/ab.csv")
-		sleepAndSettle(2 * time.Minute)
-		b.wantFiles("d/manifest.json", "of the run", "d/old.csv", "", "d/ab.csv", "new rows")
 	})
 }

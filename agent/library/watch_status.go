@@ -1,9 +1,6 @@
 package library
 
 import (
-	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/library/folder"
-	"github.com/ushercluster/usher/fsm"
 )
 
 // Deletions need an operator's confirmation if there are at least manyGone of them and they outnumber the remaining files.
@@ -23,41 +19,16 @@ const (
 // GoneError means that so many files were deleted from the folder that an operator must confirm the deletion.
 type GoneError struct {
 	Gone, Files int
-	Others      int      // new and changed files that wait with the deletions
-	Waiting     []string // tasks whose runs wait for the decision
-	advises     bool     // recommend --writes in any case
+	Others      int // new and changed files that wait with the deletions
 }
 
 func (e *GoneError) Error() string {
 	text := fmt.Sprintf("%d of %d files are gone from the folder: run usher library confirm to delete them from the library too, or "+
 		"add --put-back to restore them", e.Gone, e.Files)
 	if e.Others > 0 {
-		text += fmt.Sprintf("; %d other changes wait too", e.Others)
+		text += fmt.Sprintf("; %d other changes wait too; a task with --writes needs no confirmation", e.Others)
 	}
-	if len(e.Waiting)+e.Others == 0 && !e.advises {
-		return text
-	}
-	for _, task := range e.Waiting { // The tasks come first, because a long warning is truncated.
-		text = waitPrefix(task) + text
-	}
-	return text + writesAdvice
-}
-
-const writesAdvice = "; a task with --writes needs no confirmation"
-
-// waitPrefix marks a warning as the reason why a task's run waits. WaitReason finds it there, on any node.
-func waitPrefix(task string) string { return fmt.Sprintf("task %q waits: ", task) }
-
-// WaitReason returns the warning about the held-back deletions that keep a started run from ending, or "".
-func WaitReason(v fsm.View, o *fsm.Occurrence) string {
-	for _, l := range v.Libraries() {
-		for _, w := range cmp.Or(v.Carrier(l.ID(), o.Node), &fsm.Carrier{}).Warnings() {
-			if _, why, ok := strings.Cut(w.Text, waitPrefix(o.Task)); ok {
-				return "library " + l.Name + ": " + why
-			}
-		}
-	}
-	return ""
+	return text
 }
 
 // Refused is a file in the folder that the library rejects, with the reason.
@@ -66,7 +37,6 @@ type Refused struct{ Path, Why string }
 // changes summarizes the changes that users have made to a shared folder. It is guarded by replica.mu.
 type changes struct {
 	scans       int
-	pending     []string // files that are not published yet
 	differing   []string // up to maxMissing files that a backup would lack, including refused and withheld ones
 	sending     []string // files that are being published; replaced, and never modified
 	written     []string // changed files with one writer
@@ -79,12 +49,8 @@ type changes struct {
 	confirmed   map[string]bool // deletions that an operator has confirmed
 	replacing   []string        // new and changed files that wait with the held-back deletions
 	putBack     []string        // paths whose local changes are to be undone
-	putBackAt   time.Time       // when an operator last put back deleted files
-	goneDuring  map[string]bool // tasks that were running when held-back deletions appeared; true while a run waits for them
 
-	windows  []*runWindow // runs that may write undeclared files, the oldest first
-	starting []*runFiles  // runs that wait for the publication of files that they will overwrite
-
+	windows    []*runWindow // runs that may write to the folder
 	exemptions []*exemption
 
 	documents map[string]Activity // by case-folded name
@@ -118,29 +84,7 @@ func (r *replica) watchProblem() error {
 		return r.changes.err
 	}
 	gone := *r.changes.gone
-	for _, task := range slices.Sorted(maps.Keys(r.changes.goneDuring)) {
-		if r.changes.goneDuring[task] {
-			gone.Waiting = append(gone.Waiting, task)
-		}
-	}
 	return &gone
-}
-
-// noteGoneDuring records that deletions from a run of task are held back, and whether the run is waiting for them.
-func (r *replica) noteGoneDuring(task string, waits bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	c := &r.changes
-	if c.gone == nil {
-		return
-	}
-	if c.goneDuring == nil {
-		c.goneDuring = map[string]bool{}
-	}
-	if c.goneDuring[task] != waits {
-		r.notify()
-	}
-	c.goneDuring[task] = waits
 }
 
 // isExempt reports whether a deletion needs no confirmation, because it was made while an app or a run could be expected to delete files.
@@ -153,21 +97,15 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 	defer r.mu.Unlock()
 	c := &r.changes
 	c.scans++
-	c.pending, c.lost, c.replacing = nil, nil, nil
+	c.lost, c.replacing = nil, nil
 	for path, s := range seen {
 		// Scans count only unchanged files as remaining. Those that a run or an app deletes remain too, because they need no confirmation.
-		isFree := s.reserved || s.isExempt()
+		isFree := s.isExempt()
 		if (!s.Gone || isFree) && !s.badName && !folder.IsDirEntry(path) {
 			rest++
 		}
-		switch {
-		case s.survives, s.Gone && isFree: // A file that was only renamed does not count as lost.
-		case s.Gone:
+		if s.Gone && !s.survives && !isFree { // A file that was only renamed does not count as lost.
 			c.lost = append(c.lost, path)
-		// This is not a pending change: after an upgrade every file is hashed once, and no run should wait for that.
-		case s.NeedsHash() && s.Was.Touched == 0:
-		case !s.idle && s.refused == "":
-			c.pending = append(c.pending, path)
 		}
 	}
 	maps.DeleteFunc(c.confirmed, func(path string, _ bool) bool { return seen[path] == nil || !seen[path].Gone || seen[path].survives })
@@ -184,8 +122,6 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 		due = slices.DeleteFunc(due, func(group []*pendingChange) bool {
 			return slices.ContainsFunc(group, func(s *pendingChange) bool { return s.guarded })
 		})
-	} else {
-		c.goneDuring = nil
 	}
 	if asked != (c.gone != nil) {
 		r.notify()
@@ -209,7 +145,7 @@ func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder
 		if s.refused != "" && !s.Gone {
 			refused = append(refused, Refused{path, s.refused})
 		}
-		why, limit := cmp.Or(s.refused, s.whyBlocked()), overdue
+		why, limit := s.refused, overdue
 		if why == "" && s.withheld != "" {
 			why, limit = s.withheld, overdueOpen
 		}
@@ -227,7 +163,7 @@ func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder
 				delayed = Refused{path, why}
 			}
 		}
-		if counts && time.Since(later(s.first, s.heldAt)) >= limit {
+		if counts && time.Since(s.first) >= limit {
 			late.add(path, why)
 		}
 	}
@@ -255,7 +191,6 @@ func (r *replica) resolveMassDeletion(putBack bool) {
 		return
 	case putBack:
 		c.putBack = slices.Concat(c.putBack, c.lost, c.replacing)
-		c.putBackAt = time.Now()
 		for _, run := range c.windows {
 			during := func(path string) bool { return !c.byPath[path].since.Before(run.began) }
 			run.putBack = run.putBack || slices.ContainsFunc(c.putBack, during)
@@ -316,38 +251,3 @@ func (r *replica) reinstall(f *folder.Folder, paths []string) error {
 
 // publishTimeout is how long a run waits for files that it probably does not need.
 const publishTimeout = 30 * time.Second
-
-// awaitPublished waits until all local changes to the paths that a run may write are published, so that it does not overwrite them.
-func (r *replica) awaitPublished(ctx context.Context, p *runFiles) error {
-	defer func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.changes.starting = slices.DeleteFunc(r.changes.starting, func(other *runFiles) bool { return other == p })
-	}()
-	r.requestScan()
-	r.mu.Lock()
-	begin := r.changes.scans
-	r.changes.starting = append(r.changes.starting, p)
-	r.mu.Unlock()
-	for {
-		r.mu.Lock()
-		// Wait for two scans, because the first may have started before the call.
-		looked, at := r.changes.scans > begin+1, slices.IndexFunc(r.changes.pending, p.mayWrite)
-		path := ""
-		if at >= 0 {
-			path = r.changes.pending[at]
-		}
-		r.mu.Unlock()
-		if looked && at < 0 {
-			return nil
-		}
-		if !looked { // The watcher keeps scanning for as long as a change is pending.
-			r.requestScan()
-		}
-		select {
-		case <-time.After(scanMin):
-		case <-ctx.Done():
-			return errors.Join(fmt.Errorf("a local change to the folder is not published yet: %s", path), r.watchProblem())
-		}
-	}
-}

@@ -371,41 +371,6 @@ func TestExistingFilesOfAdoptedFolderArePublished(t *testing.T) {
 	})
 }
 
-// A failed run must revert only its own files.
-func TestTaskRunsAndUsersPublishTheirChangesIndependently(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c, all := sharedCluster(t, 2)
-		a, b := all[0], all[1]
-		a.write("qvd/x", "old")
-		c.eventually(time.Minute, "the file", func() bool { return b.file("qvd/x") == "old" })
-		for _, fails := range []bool{true, false} {
-			text := fmt.Sprint("fails ", fails)
-			a.write("qvd/x", "by Ada before it "+text)
-			run, err := a.beginRun(RunConfig{Writes: []string{"documents/qvd/*"}, Reads: []string{"documents"}})
-			testkit.OK(t, err)
-			if got := b.file("qvd/x"); got != "by Ada before it "+text {
-				t.Errorf("when the run began, the other node had %q, want the user's earlier save", got)
-			}
-			a.write("qvd/x", "by the run "+text)
-			a.write("notes", "by Ada "+text)
-			time.Sleep(20 * time.Second)
-			want := "by Ada before it " + text
-			if !fails {
-				want = "by the run " + text
-				testkit.OK(t, run.Publish(t.Context(), c.commitRun))
-			}
-			run.Close(false)
-			c.eventually(time.Minute, "both files on both nodes", func() bool {
-				return a.file("qvd/x") == want && b.file("qvd/x") == want &&
-					b.file("notes") == "by Ada "+text && a.file("notes") == b.file("notes")
-			})
-		}
-		if got := slices.Concat(a.aside(), b.aside()); !slices.Equal(got, []string{"qvd/x=by the run fails true"}) {
-			t.Errorf("set aside %q, want only the failed run's output", got)
-		}
-	})
-}
-
 func TestFileDeletedRightAfterSaveStaysDeleted(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)

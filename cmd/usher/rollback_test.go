@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -78,6 +79,27 @@ func TestRestoreToAnEarlierTimeTakesTimesBack(t *testing.T) {
 		}
 		if from != test.from || !strings.Contains(messages, test.says) || test.says == "" && messages != "" {
 			t.Errorf("%s: restored %q and printed %q, want %q and %q", name, from, messages, test.from, test.says)
+		}
+	}
+}
+
+func TestRestoreToAnEarlierTimeOffersToLeaveOutFilesWhoseVersionIsGone(t *testing.T) {
+	for typed, restores := range map[string]bool{"y\ny\n": true, "n\n": false, "": false} {
+		l, f := newFakeLibrary(t, nil), newFixture(t)
+		l.files["d/a"] = api.File{Path: "d/a", Revision: 9, Content: "new", Size: 1}
+		l.files["d/busy"] = api.File{Path: "d/busy", Revision: 8, Content: "busy", Size: 1}
+		l.then = []api.File{{Path: "d/a", Revision: 3, Content: "old", Size: 1}, {Path: "d/busy", Gone: true}}
+
+		args := []string{"file", "restore", "documents/d", "--at", "2020-01-04T12:00:00Z"}
+		if typed == "" {
+			args = append(args, "--yes")
+		}
+		f.Terminal.In, f.Stdin = true, iotest.OneByteReader(strings.NewReader(typed))
+		_, _, messages := l.run(f, args...)
+
+		isRestored := len(l.changes) == 1 && len(l.changes[0].Changes) == 1 && l.changes[0].Changes[0].From == "d/a@3"
+		if isRestored != restores || !restores && len(l.changes) > 0 || !strings.Contains(messages, "d/busy") {
+			t.Errorf("after %q, it sent %+v and printed %q; want d/busy named, and only d/a restored: %t", typed, l.changes, messages, restores)
 		}
 	}
 }

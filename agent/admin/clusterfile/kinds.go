@@ -437,8 +437,8 @@ func putTask(p *planner, name string, in taskEntry) error {
 	}
 
 	hasNewOutput := old == nil || !slices.Equal(taskspec.Of(old, p.before.TaskFiles(name)).Writes, in.Writes)
-	if in.Program != "" && hasNewOutput {
-		p.caution(safeguard.EffectOnPeople(p.call.Locale(), name, in.Writes, p.draft.View().Libraries()))
+	if (in.Program != "" || len(in.Writes) > 0) && hasNewOutput {
+		p.caution(safeguard.EffectOnPeople(p.call.Locale(), name, in.Writes, p.draft.View().WritableLibraries()))
 	}
 
 	var cmd fsm.Command = &fsm.PutTask{Task: row}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/library"
@@ -343,6 +344,10 @@ func LibraryCommand(name string, in api.LibrarySpec, only fsm.Match) fsm.Command
 
 func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
 	name := c.Request.PathValue("name")
+	if c.Caller.Scope == nil { // The warning names a task.
+		c.Caution(safeguard.MakeWritable(c.Locale(), c.Backend().View(), name, in.Mode)...)
+	}
+
 	cmd := LibraryCommand(name, in, c.Condition.Match)
 	if _, err := c.Propose(cmd); err != nil {
 		return api.Library{}, err

@@ -23,7 +23,9 @@ func TestOnlyProgramsThatAffectPeoplesChangesGetANote(t *testing.T) {
 	expectCaution(t, "without a writable library", EffectOnPeople(locale.Locale{}, "load", nil, libraries), "")
 
 	libraries[1].Mode = fsm.ModeFolder
-	for writes, want := range map[string]string{"": "holds back", "output/* share/a": "undoes", "output/*": "", "direct": "", "none": ""} {
+	for writes, want := range map[string]string{
+		"": "shares one node", "output/* share/a": "nothing is taken back", "output/*": "", "direct": "", "none": "",
+	} {
 		expectCaution(t, "--writes "+writes, EffectOnPeople(locale.Locale{}, "load", strings.Fields(writes), libraries), want)
 	}
 }

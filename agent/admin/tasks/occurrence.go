@@ -15,7 +15,6 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/hint"
-	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
@@ -166,7 +165,7 @@ func (h *handlers) occurrenceIn(c *rest.Call, v fsm.View, id fsm.OccurrenceID) (
 	if t := v.Task(id.Task); t != nil && row.State == fsm.OccurrencePending {
 		out.Waits = h.WaitReason(v, t, row)
 	} else if row.State == fsm.OccurrenceStarted {
-		out.Waits = cmp.Or(scheduler.TurnReason(v, row), library.WaitReason(v, row))
+		out.Waits = scheduler.TurnReason(v, row)
 	}
 	return out, nil
 }

@@ -11,7 +11,9 @@ import (
 type Attempt struct {
 	Fence  uint64 `json:"fence"`
 	Task   string `json:"task"`
-	Direct bool   `json:"direct,omitempty"`
+	Direct bool   `json:"direct,omitempty"` // the task says that it is direct
+	// Only holds the case-folded patterns of the deletions that need no confirmation. If it is empty, no deletion needs one.
+	Only []string `json:"only,omitempty"`
 	// Waiting lists, in sorted order, the deletions that were unpublished when the run began.
 	Waiting []string `json:"waiting,omitempty"`
 }

@@ -90,8 +90,6 @@ type Config struct {
 	Locked func(path string) bool
 	// Writers checks whether a file is open for writing. If it is nil, Open uses WritersOf.
 	Writers func(*os.File) Writers
-	// OtherOwner reports whether a file belongs to another user than those that the agent creates. If it is nil, the system decides.
-	OtherOwner func(fs.FileInfo) bool
 	// Space returns the free and total bytes of a directory's disk. If it is nil, Open asks the system.
 	Space func(dir string) (free, total int64, err error)
 

@@ -308,7 +308,7 @@ func (f *Folder) Aside() ([]Aside, error) {
 		}
 		dir := aside + "/" + t.Name()
 		err = fs.WalkDir(f.root.FS(), dir, func(name string, d fs.DirEntry, err error) error {
-			isList := name == dir+"/"+undoList
+			isList := name == dir+"/"+own+"/undone.txt" // Earlier releases listed there what they had undone.
 			if err != nil || d.IsDir() || isList || len(out) == maxAside {
 				return err
 			}

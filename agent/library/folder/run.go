@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,11 +23,8 @@ import (
 // That file survives a crash, so the next agent to open the folder can restore the matching files from the cluster state.
 const runs = own + "/runs"
 
-// programSuffix names an empty file beside the record of a run that is a program. Earlier releases ignore it.
-const programSuffix = ".program"
-
 // BeginRun durably records which files a run may write. Call it before the run starts. The patterns are case-folded.
-func (f *Folder) BeginRun(fence uint64, patterns []string, program bool) error {
+func (f *Folder) BeginRun(fence uint64, patterns []string) error {
 	f.sparing.Lock()
 	defer f.sparing.Unlock()
 	b, err := json.Marshal(patterns)
@@ -38,16 +34,8 @@ func (f *Folder) BeginRun(fence uint64, patterns []string, program bool) error {
 	if err := f.root.MkdirAll(runs, 0o700); err != nil {
 		return err
 	}
-	if program {
-		if err := f.root.WriteFile(runName(fence)+programSuffix, nil, 0o600); err != nil {
-			return err
-		}
-	}
 	return f.writeSynced(runName(fence), b)
 }
-
-// IsProgram returns what BeginRun has recorded about a run.
-func (f *Folder) IsProgram(fence uint64) bool { return !f.IsGone(runName(fence) + programSuffix) }
 
 // EndRun deletes the record that BeginRun made.
 func (f *Folder) EndRun(fence uint64) error {
@@ -58,9 +46,10 @@ func (f *Folder) EndRun(fence uint64) error {
 		return err
 	}
 
+	// Earlier releases kept these files beside the record.
 	return errors.Join(
-		ignore(f.root.Remove(runName(fence)+programSuffix), fs.ErrNotExist),
-		ignore(f.root.Remove(runName(fence)+tasksSuffix), fs.ErrNotExist))
+		ignore(f.root.Remove(runName(fence)+".program"), fs.ErrNotExist),
+		ignore(f.root.Remove(runName(fence)+".tasks"), fs.ErrNotExist))
 }
 
 func runName(fence uint64) string { return runs + "/" + strconv.FormatUint(fence, 10) }
@@ -72,13 +61,6 @@ func (f *Folder) RunBegan(fence uint64) (time.Time, error) {
 		return time.Time{}, err
 	}
 	return info.ModTime(), nil
-}
-
-// IsCreatedDuring reports whether a file was certainly created after BeginRun. Its inode number cannot show that, because a new file
-// often gets the number of one that has just been deleted.
-func (f *Folder) IsCreatedDuring(fence uint64, name string) bool {
-	began, err := f.RunBegan(fence)
-	return err == nil && createdAt(filepath.Join(f.cfg.Dir, onDisk(name))).After(began)
 }
 
 // BegunRuns returns the patterns of all unfinished runs, by fencing token.
@@ -120,32 +102,6 @@ func (f *Folder) Untouched(paths []string) (map[string]bool, error) {
 	return out, err
 }
 
-// Recorded returns the metadata that files had when they last matched the index. It leaves out paths that had no file.
-func (f *Folder) Recorded(paths []string) (map[string]Stat, error) {
-	had, err := f.idx.lookup(paths)
-	out := map[string]Stat{}
-	for _, r := range had {
-		if r.Path != "" && !r.Deleted {
-			out[r.Path] = r.stat()
-		}
-	}
-	return out, err
-}
-
-// OfOtherOwner reports whether a regular file belongs to another user than those that the agent creates, and returns its metadata.
-func (f *Folder) OfOtherOwner(name string) (Stat, bool) {
-	info, err := f.root.Lstat(name)
-	if err != nil || !info.Mode().IsRegular() {
-		return Stat{}, false
-	}
-	if f.cfg.OtherOwner != nil {
-		return statOf(info), f.cfg.OtherOwner(info)
-	}
-	// Some file systems give all files one owner, who need not be the agent's user.
-	ours, err := f.root.Lstat(marker)
-	return statOf(info), err == nil && !isOwnedByAgent(info) && !sameOwner(info, ours)
-}
-
 // isUnused reports whether a version can replace a file without taking anything from a run: the file is as the index records it, and
 // certainly not open for writing.
 func (f *Folder) isUnused(name string, had record) bool {
@@ -166,12 +122,11 @@ func (f *Folder) KeepPast(matches func(path string) bool) (all, changed []File, 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var files []File
-	shared := f.Shared() // Then a changed file is a user's save.
 	err = f.idx.each("", func(r record) bool {
 		if r.Deleted || !matches(r.Path) {
 			return true
 		}
-		intact := shared || f.untouched(r)
+		intact := f.untouched(r)
 		if !intact {
 			_, intact = f.withContent(r)
 		}
@@ -272,17 +227,6 @@ func (f *Folder) Discard(special, dirs []string, keepIn string) (err error) {
 		f.removeFolder(dir)
 	}
 	return err
-}
-
-// KeepCopy copies a version that is no longer at its path to keepIn.
-func (f *Folder) KeepCopy(file File, keepIn string) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	temp := swap + "/" + file.Content.String() + copying // After a crash, the next start removes it.
-	if err := f.copyContent(file.Content, temp); err != nil {
-		return err
-	}
-	return errors.Join(f.syncFile(temp), f.keepAs(temp, path.Join(keepIn, file.Path)))
 }
 
 // RestoreDir creates a directory, unless a file has taken its place or that of a parent.

@@ -39,7 +39,7 @@ func TestRunOutputIsAcceptedOrReverted(t *testing.T) {
 	for _, published := range []bool{true, false} {
 		b := open(t, t.TempDir())
 		b.put("sales.qvw", "old", "same.qvw", "same", "other.qvw", "other")
-		testkit.OK(t, b.BeginRun(9, []string{"S*"}, false))
+		testkit.OK(t, b.BeginRun(9, []string{"S*"}))
 		kept, changed, err := b.KeepPast(func(path string) bool { return path[0] == 's' })
 		if err != nil || len(kept) != 2 || len(changed) != 0 {
 			t.Fatalf("KeepPast = %v, %v, %v; want two files, neither changed", kept, changed, err)
@@ -97,7 +97,7 @@ func TestRunOutputIsAcceptedOrReverted(t *testing.T) {
 func TestRecordOfUnfinishedRunSurvivesRestart(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
-	testkit.OK(t, b.BeginRun(9, []string{"A*"}, false))
+	testkit.OK(t, b.BeginRun(9, []string{"A*"}))
 	testkit.OK(t, errors.Join(b.Close(), os.WriteFile(filepath.Join(dir, runs, "10.tmp"), nil, 0o600)))
 	begun, err := open(t, dir).BegunRuns()
 	if err != nil || !cmp.Equal(begun, map[uint64][]string{9: {"A*"}}) {

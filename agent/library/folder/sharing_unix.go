@@ -58,12 +58,6 @@ func (f *Folder) group() string {
 	return strconv.Itoa(id)
 }
 
-func sameOwner(a, b os.FileInfo) bool {
-	x, ok := a.Sys().(*syscall.Stat_t)
-	y, ok2 := b.Sys().(*syscall.Stat_t)
-	return !ok || !ok2 || x.Uid == y.Uid
-}
-
 func isSharingViolation(error) bool { return false }
 
 // Yield does nothing on this system.

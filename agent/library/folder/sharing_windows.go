@@ -135,6 +135,3 @@ func isOwnedByAgent(os.FileInfo) bool { return false }
 
 // AccessAdvice says how to let the agent use a file or directory that it is denied.
 func (*Folder) AccessAdvice(string) string { return "give the service's account the permission Modify" }
-
-// sameOwner is true on Windows, where a file's owner may be a group that the agent's account shares with people.
-func sameOwner(_, _ os.FileInfo) bool { return true }

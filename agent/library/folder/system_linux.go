@@ -119,16 +119,6 @@ func identity(info fs.FileInfo) (inode uint64, touched int64, linked bool) {
 	return s.Ino, s.Ctim.Nano(), s.Nlink > 1
 }
 
-// createdAt returns when a file was created, or the zero time if the file system does not say.
-func createdAt(name string) time.Time {
-	var s unix.Statx_t
-	err := unix.Statx(unix.AT_FDCWD, name, unix.AT_SYMLINK_NOFOLLOW, unix.STATX_BTIME, &s)
-	if err != nil || s.Mask&unix.STATX_BTIME == 0 {
-		return time.Time{}
-	}
-	return time.Unix(s.Btime.Sec, int64(s.Btime.Nsec))
-}
-
 // notifier reports what has happened in a folder's directories. It is polled, so it needs no goroutine. Events are only a reason to
 // scan a path early or to publish later, so a lost one merely delays a change. All paths are relative to the folder.
 type notifier struct {

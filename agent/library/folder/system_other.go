@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"time"
 )
 
 func exchangeFiles(*os.File, string, *os.File, string) error { return errors.ErrUnsupported }
@@ -24,9 +23,6 @@ func delayWriters(context.Context, *os.File) (admit func() bool) { return func()
 func startWriteOut(*os.File) {}
 
 func syncSystem(string) error { return errors.ErrUnsupported }
-
-// createdAt returns the zero time, because programs can set a file's time of creation on this system.
-func createdAt(string) time.Time { return time.Time{} }
 
 // notifier reports no events on this system, so changes are found by periodic scans alone.
 type notifier struct{}

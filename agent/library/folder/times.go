@@ -78,20 +78,6 @@ func (f *Folder) withContent(had record) (record, bool) {
 	return recordOf(had.File, is.stat()), true
 }
 
-// IsEdited is like IsModified, but is false if only a file's time or mode differs.
-func (f *Folder) IsEdited(name string) bool {
-	if !f.IsModified(name) {
-		return false
-	}
-
-	had, err := f.idx.lookup([]string{name})
-	if err != nil || f.HasJournal(name) {
-		return true
-	}
-	_, same := f.withContent(had[0])
-	return !same
-}
-
 // canSetTime reports whether the agent may change a file's time in place. If not, Put replaces the file with a copy.
 func (f *Folder) canSetTime(name string) bool {
 	info, err := f.root.Lstat(name)

@@ -4,17 +4,15 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
-	"math"
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 )
 
 // Undoing a run deletes nothing, because a file that the run wrote may be the only copy of what it has fetched. Files that are certainly
-// the run's go below undone, where they expire. Those that may be a person's are set aside, where a warning reports them, and do not
-// expire. A task may fail every minute, so both have a limit of space. Beyond it, the former are deleted, and the latter make their task wait.
+// the run's go below undone, where they expire. A task may fail every minute, so they also have a limit of space. The others are set
+// aside, where a warning reports them, and do not expire.
 
 const (
 	keepUndoneFor = 7 * 24 * time.Hour
@@ -72,18 +70,6 @@ func (f *Folder) ExpireUndone() error {
 		err = errors.Join(err, f.root.Root.Remove(file.name))
 	}
 	return err
-}
-
-// IsCrowdedBy reports whether the files that a task's failed runs have set aside exceed their share of the disk.
-func (f *Folder) IsCrowdedBy(task string) bool {
-	var files []undoneFile
-	lists, _ := f.UndoLists(math.MaxInt)
-	for _, list := range lists {
-		if list.Task == task {
-			files = append(files, f.undoneIn(strings.TrimSuffix(list.Path, "/"+undoList))...)
-		}
-	}
-	return len(files) > 0 && len(beyondShare(files, f.FreeSpace())) > 0
 }
 
 // undoneIn returns the files below dir, as far as they can be listed.

@@ -24,9 +24,9 @@ show_logs() {
 # from_guide NUMBER prints one of the code blocks in the guide's section about the importer.
 from_guide() { awk -v block="$1" '/^##/ { on = /An importer/ } on && /^```/ { n++; next } on && n == 2 * block - 1' docs/serve/tasks.md; }
 
-# slow_wc prints a wc with which the importer waits for the test after one file, and halts after eight. It then takes its whole grace
+# slow_mv prints an mv with which the importer waits for the test before the first file, and halts after eight. It then takes its whole grace
 # period to exit.
-slow_wc() {
+slow_mv() {
   cat <<'PROGRAM'
 #!/bin/sh
 while [ -e /srv/usher/wait ]; do sleep 0.1; done
@@ -35,7 +35,7 @@ if [ -e /srv/usher/halt ] && [ "$(ls inbox | /bin/wc -l)" = 8 ]; then
   trap '' TERM
   exec sleep 1000
 fi
-exec /bin/wc "$@"
+exec /bin/mv "$@"
 PROGRAM
 }
 
@@ -55,7 +55,7 @@ set_up() {
   local n
   for n in 1 2 3; do
     from_guide 1 | install /dev/stdin "$work/n$n/usr/local/bin/import"
-    slow_wc | install /dev/stdin "$work/n$n/usr/local/bin/wc"
+    slow_mv | install /dev/stdin "$work/n$n/usr/local/bin/mv"
     echo 'programs: [import=/usr/local/bin/import]' >>"$work/n$n/etc/usher/usher.yaml"
     expect "n$n offers the program" guest "$n" usher node reload
     # Without dependencies, the server outlasts the agent during a shutdown.
@@ -72,7 +72,7 @@ has_inbox() { [ "$(find "$work/n$1/$folder/inbox" -type f | wc -l)" = "$2" ]; }
 has_ended() { ! says 'pending\|claimed\|started' 1 usher task history import; }
 has_booked() { cmp "$work/delivered" "$work/n$1/$folder/booked.csv" && grep -q "^$(wc -l <"$work/delivered") " "$work/n$1/$folder/report.txt"; }
 
-# begin ROUND delivers 16 files, and starts a run on n2 that waits after the first.
+# begin ROUND delivers 16 files, and starts a run on n2 that waits before the first.
 begin() {
   local i n
   step "$1"

@@ -67,7 +67,7 @@ func restoreAt(c *command.Call) error {
 			inexact = append(inexact, f.Path)
 		case !f.Gone:
 			wanted = append(wanted, wantedFile{f, api.FileChange{Path: f.Path, From: f.Path + "@" + strconv.FormatUint(f.Revision, 10)}})
-		case len(gone) > 0: // The command fails anyway, so the file's history does not matter.
+		case len(gone) >= MaxListed: // Each history costs a request.
 			gone = append(gone, f.Path)
 		default:
 			history, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) {
@@ -83,20 +83,44 @@ func restoreAt(c *command.Call) error {
 			}
 		}
 	}
-	if len(gone) > 0 {
-		return command.Failed("choose a time that usher file history lists, or restore a backup with usher library restore --replace",
-			"the history no longer has the version from %s of %s%s; nothing was changed", output.Time(at), gone[0], andMore(len(gone)-1))
+	if err := offerTheRest(c, gone, len(wanted), at); err != nil {
+		return err
 	}
 	if len(inexact) > 0 {
 		fmt.Fprintf(c.Stderr, "warning: the history no longer has the modification time of %s%s from then; it is restored as "+
 			"modified at %s, so correct that time if a task compares it with other files\n",
 			output.Printable(inexact[0]), andMore(len(inexact)-1), output.Time(at))
 	}
-	out, err := planRollback(c, p, wanted, "at "+output.Time(at))
+	out, err := planRollback(c, p, wanted, gone, "at "+output.Time(at))
 	if err != nil {
 		return err
 	}
 	return publish(c, out)
+}
+
+// offerTheRest lists the files whose version from a time is gone, and asks whether to restore the others. A script gets no mix of states.
+func offerTheRest(c *command.Call, gone []string, others int, at time.Time) error {
+	if len(gone) == 0 {
+		return nil
+	}
+
+	if others == 0 || c.CLI.Bool("yes") || !c.Terminal.In {
+		next := "choose a time that usher file history lists, or restore a backup with usher library restore --replace"
+		if others > 0 {
+			next = "to restore the rest, run this in a terminal without --yes; or " + next
+		}
+		return command.Failed(next, "the history no longer has the version from %s of %s%s; nothing was changed",
+			output.Time(at), gone[0], andMore(len(gone)-1))
+	}
+
+	fmt.Fprintf(c.Stderr, "the history no longer has the version from %s of these files:\n", output.Time(at))
+	for _, path := range gone[:min(len(gone), MaxListed)] {
+		fmt.Fprintln(c.Stderr, " ", output.Printable(path))
+	}
+	if more := len(gone) - MaxListed; more > 0 {
+		fmt.Fprintf(c.Stderr, "  and %d more\n", more)
+	}
+	return c.Confirm("leave them as they are, and restore the rest")
 }
 
 // stampAt returns an empty file with the modification time at, if a file's history has only changes of that time. Below feature level 13,
@@ -135,7 +159,7 @@ func restoreBackup(c *command.Call, from *archive.Archive) error {
 			})
 		}
 	}
-	out, err := planRollback(c, p, wanted, "in the backup of "+from.Library+" from "+output.Time(from.Saved))
+	out, err := planRollback(c, p, wanted, nil, "in the backup of "+from.Library+" from "+output.Time(from.Saved))
 	if err != nil {
 		return err
 	}
@@ -162,8 +186,8 @@ type wantedFile struct {
 }
 
 // planRollback returns the changes that make the files at p the wanted ones, after it has shown them and asked. when says where these come
-// from. Each change requires that its file is still as it was listed.
-func planRollback(c *command.Call, p location, wanted []wantedFile, when string) (changeResult, error) {
+// from, and the files in kept stay as they are. Each change requires that its file is still as it was listed.
+func planRollback(c *command.Call, p location, wanted []wantedFile, kept []string, when string) (changeResult, error) {
 	out := changeResult{Library: p.library}
 	if len(wanted) == 0 {
 		return out, command.Failed("check the name and the time; usher file remove deletes files", "%s had no files %s", p, when)
@@ -175,6 +199,9 @@ func planRollback(c *command.Call, p location, wanted []wantedFile, when string)
 	now := map[string]api.File{}
 	for _, f := range all {
 		now[f.Path] = f
+	}
+	for _, path := range kept {
+		delete(now, path)
 	}
 	touches := 0
 	for _, f := range wanted {

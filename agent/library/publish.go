@@ -1,6 +1,7 @@
 package library
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -60,12 +61,19 @@ func (l *Libraries) Upload(library uint64, from io.Reader, size int64) (fsm.Cont
 	if f == nil {
 		return fsm.Content{}, 0, ErrNotHere
 	}
+
+	v := l.cfg.Node.View()
+	limited := newQuotaReader(v, cmp.Or(v.LibraryByID(library), &fsm.Library{}), from)
+	if err := limited.check(size); err != nil {
+		return fsm.Content{}, 0, err
+	}
+
 	in, err := f.Create(max(size, 0))
 	if err != nil {
 		return fsm.Content{}, 0, err
 	}
 	defer in.Close()
-	if err := content.Copy(in, from); err != nil {
+	if err := content.Copy(in, limited); err != nil {
 		return fsm.Content{}, 0, err
 	}
 	f.Retain(in.Named(), r.protect)

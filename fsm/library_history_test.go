@@ -30,6 +30,7 @@ func (r *recorder) libraryHistory(raised bool) {
 type history struct {
 	*replica
 	serial byte
+	writes []string // what the tasks of run declare
 }
 
 func newHistory(t *testing.T, level uint32) *history {
@@ -61,10 +62,15 @@ func (h *history) save(path string, size int64) {
 func (h *history) run(succeeds bool, work func()) {
 	h.serial++
 	name := fmt.Sprint("t", h.serial)
-	h.must(&PutTask{Task: Task{
+	task := Task{
 		Name: name, Document: "d", Every: time.Hour, Start: StampOf(h.now), Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour,
 		Overlap: OverlapSkip, Missed: MissedSkip,
-	}})
+	}
+	if h.writes == nil {
+		h.must(&PutTask{Task: task})
+	} else {
+		h.must(&PutWritingTask{Task: task, Writes: h.writes})
+	}
 	h.must(&RequestRun{Task: name})
 	id := OccurrenceID{Task: name, Due: h.f.View().OpenOf(name)[0].Due}
 	fence := h.must(&ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: nodeID(1), Engine: "builtin"}).Revision
@@ -99,6 +105,22 @@ func TestFailedRunsDoNotPushTheLastGoodVersionOutOfTheHistory(t *testing.T) {
 	h.run(true, fail)
 	fail()
 	want("after failed runs during another task's successful one", 200)
+}
+
+func TestLastGoodVersionOfADeclaredFileInAWritableLibraryStaysFromLevel16(t *testing.T) {
+	for level, stays := range map[uint32]bool{LevelInterruptions - 1: false, LevelInterruptions: true} {
+		h := newHistory(t, level)
+		h.writes = []string{"l/a"}
+		h.save("a", 50) // The day's first version stays in any case.
+		h.save("a", 100)
+		for range 5 {
+			h.run(false, func() { h.save("a", 1); h.save("a", 2) })
+		}
+
+		if all := h.file("a").Versions(); slices.ContainsFunc(all, func(v Version) bool { return v.Size == 100 }) != stays {
+			t.Errorf("at level %d, the history is %+v; want the good version in it: %t", level, all, stays)
+		}
+	}
 }
 
 func TestVersionAtIsRightOrUnknown(t *testing.T) {

@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -74,6 +75,29 @@ func TestOnlyADirectRunPublishesAfterItIsEnded(t *testing.T) {
 			})
 		})
 	}
+}
+
+// consumer is the FileChanges of a program that declares paths in both kinds of library.
+type consumer struct{ slowFlush }
+
+func (*consumer) MayHaveConsumed() bool { return true }
+
+func TestFailedProgramThatMayHaveConsumedItsInputIsNotRetried(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		m := c.nodes[0]
+		m.files = func(Job) FileChanges { return &consumer{} }
+		m.work = func(context.Context, Job) Outcome { return Outcome{Err: errors.New("the source is down")} }
+
+		task := one("import")
+		task.Attempts = 3
+		c.must(&fsm.PutTask{Task: task})
+		c.lead(m)
+		time.Sleep(10 * time.Minute)
+		if o := c.only("import"); o.State != fsm.OccurrenceFailed || o.Attempt != 1 {
+			t.Errorf("the run is %s in attempt %d, want a failure in the first", o.State, o.Attempt)
+		}
+	})
 }
 
 func TestNoRunPublishesWithoutItsLeaseOrOnAFailedAgent(t *testing.T) {

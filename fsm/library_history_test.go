@@ -107,18 +107,13 @@ func TestFailedRunsDoNotPushTheLastGoodVersionOutOfTheHistory(t *testing.T) {
 	want("after failed runs during another task's successful one", 200)
 }
 
-func TestLastGoodVersionOfADeclaredFileInAWritableLibraryStaysFromLevel16(t *testing.T) {
-	for level, stays := range map[uint32]bool{LevelInterruptions - 1: false, LevelInterruptions: true} {
+func TestFailedRunsVersionOfADeclaredFileInAWritableLibraryIsProvisionalFromLevel16(t *testing.T) {
+	for level, want := range map[uint32]bool{LevelInterruptions - 1: false, LevelInterruptions: true} {
 		h := newHistory(t, level)
 		h.writes = []string{"l/a"}
-		h.save("a", 50) // The day's first version stays in any case.
-		h.save("a", 100)
-		for range 5 {
-			h.run(false, func() { h.save("a", 1); h.save("a", 2) })
-		}
-
-		if all := h.file("a").Versions(); slices.ContainsFunc(all, func(v Version) bool { return v.Size == 100 }) != stays {
-			t.Errorf("at level %d, the history is %+v; want the good version in it: %t", level, all, stays)
+		h.run(false, func() { h.save("a", 1) })
+		if got := h.file("a").Versions()[0].Provisional; got != want {
+			t.Errorf("at level %d, the version is provisional: %t, want %t", level, got, want)
 		}
 	}
 }

@@ -653,10 +653,13 @@ readme() {
   run_command 'curl http://wiki.example.com:8080/ # on your own computer'
 }
 
+demo_has_ended() { ! pgrep -g "$demo_group" -r D,R,S >/dev/null; }
+
 stop_all() {
   [ -z "${demo_group:-}" ] || kill -TERM -- "-$demo_group" || true
   kill -KILL "${started[@]}" || true # unshare then kills systemd, and with it the namespace
   wait 2>/dev/null || true
+  [ -z "${demo_group:-}" ] || soon demo_has_ended # go run ends before the demo has removed its directory
   [ ! -d "$cgroup" ] || soon find "$cgroup" -depth -type d -delete 2>/dev/null
   rm -rf --one-file-system "$work"/n?
 }

@@ -79,7 +79,7 @@ func TestNamedSettingsAndKeysExist(t *testing.T) {
 		add(f.Key)
 	}
 	notKey := regexp.MustCompile(`\.(md|go|html|ya?ml|jsonl?|lef|log|sock|id|key|crt|pem|secret|env|recovered|example|com)$|` +
-		`^session\.(user|cookie_httponly)$|^site\.berlin$`) // names in Shiny and PHP, and a tag
+		`^session\.(user|cookie_httponly|close)$|^site\.berlin$`) // names in Shiny and PHP, an audited action, and a tag
 	check := func(text prose.Text, names *regexp.Regexp) {
 		for _, m := range names.FindAllStringSubmatch(text.Body, -1) {
 			key := m[2]

@@ -454,7 +454,7 @@ func TestTasksCannotDeclareWritesToSingleWriterFiles(t *testing.T) {
 				t.Errorf("a run that writes %s: %+v, want a failure with %q", pattern, o, want)
 			}
 		}
-		w.awaitFile("sales.qvd", "")
+		w.awaitFile("sales.qvd", "half") // Nothing is taken back in a writable library.
 		w.awaitFile("sales.db", "a user's row")
 	})
 }

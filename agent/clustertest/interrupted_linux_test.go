@@ -195,6 +195,57 @@ func TestInterruptedGroupWaitsForItsNodeAndBooksEachRowOnce(t *testing.T) {
 	}
 }
 
+func TestRunPinnedRightAfterACrashWaitsForTheInterruptedNode(t *testing.T) {
+	withBookkeeping(t, func(t *testing.T, b *bookkeeping) {
+		n, other := b.begin("import", 25500*time.Millisecond)
+		n.Crash()
+		time.Sleep(15 * time.Second)
+		b.succeeds(other.API().RunTaskOn(t.Context(), "close", other.Name, nil))
+		b.succeeds(other.API().RunTaskOn(t.Context(), "undeclared", other.Name, nil))
+
+		time.Sleep(4 * time.Minute)
+		if direct, undeclared := len(b.nodesOf("close")), len(b.nodesOf("undeclared")); direct != 0 || undeclared != 1 {
+			t.Errorf("the direct program has run %d times and the other %d times, want 0 and 1", direct, undeclared)
+		}
+
+		n.Start()
+		b.awaitIdle(other)
+		b.wantLedger()
+		if ran := b.nodesOf("close"); !slices.Equal(ran, []*Node{other}) {
+			t.Errorf("the pinned run had %d attempts, want one on its node", len(ran))
+		}
+	})
+}
+
+func TestGroupWaitsForAJournalThatItsRunMayHaveLeft(t *testing.T) {
+	for name, waits := range map[string]bool{"written during the run": true, "forgotten long ago": false} {
+		t.Run(name, func(t *testing.T) {
+			withBookkeeping(t, func(t *testing.T, b *bookkeeping) {
+				n, other := b.begin("import", 25500*time.Millisecond)
+				n.Crash()
+				database, written := filepath.Join(n.documents(), "rows.duckdb"), time.Now()
+				if !waits {
+					written = written.Add(-time.Hour)
+				}
+				testkit.OK(t, errors.Join(os.WriteFile(database, []byte("pages"), 0o600), os.WriteFile(database+".wal", []byte("rows"), 0o600),
+					os.Chtimes(database+".wal", written, written)))
+
+				time.Sleep(3 * time.Minute)
+				b.succeeds(other.API().Standby(t.Context(), n.Name, api.StateChange{}))
+				n.Start()
+				time.Sleep(5 * time.Minute)
+				if text, attempts := interruptionAt(other), len(b.nodesOf("import")); (text != "") != waits || (attempts == 1) != waits {
+					t.Fatalf("the warning is %q after %d attempts, want the group to wait: %t", text, attempts, waits)
+				}
+
+				testkit.OK(t, errors.Join(os.WriteFile(database, []byte("pages, rows"), 0o600), os.Remove(database+".wal")))
+				b.awaitIdle(other)
+				b.wantLedger()
+			})
+		})
+	}
+}
+
 func TestAbandonedNodePublishesNothingThatItHadLeft(t *testing.T) {
 	for name, fault := range map[string]struct{ begin, end func(*bookkeeping, *Node) }{
 		"crash":      {func(_ *bookkeeping, n *Node) { n.Crash() }, func(_ *bookkeeping, n *Node) { n.Start() }},

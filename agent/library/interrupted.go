@@ -7,6 +7,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // After a direct run was interrupted, its group waits until this node has published what the run had left; see fsm.Interruption. If an
@@ -49,7 +50,7 @@ func (l *Libraries) endInterruptionsIn(ctx context.Context, library uint64) {
 	n := l.cfg.Node
 	v := n.View()
 	isWritable := v.Carrier(library, n.Self) != nil && v.LibraryByID(library).Mode == fsm.ModeFolder
-	if isWritable && (!hasCaughtUp || r.settleChanges(ctx, v.IsReleased(n.Self, library)) != nil) {
+	if isWritable && (!hasCaughtUp || r.settleChanges(ctx, earliestStart(v, n.Self), v.IsReleased(n.Self, library)) != nil) {
 		return
 	}
 
@@ -58,8 +59,20 @@ func (l *Libraries) endInterruptionsIn(ctx context.Context, library uint64) {
 	}
 }
 
+// earliestStart returns a time before any of a node's interrupted runs began. It allows for a central node whose clock is ahead.
+func earliestStart(v fsm.View, node peer.ID) time.Time {
+	earliest := v.At()
+	for _, i := range v.InterruptionsOn(node) {
+		if started := i.Started.Time(); started.Before(earliest) {
+			earliest = started
+		}
+	}
+	return earliest.Add(-time.Minute)
+}
+
 // settleChanges waits until the changes that the folder has now are published, or cannot be. If discard is set, it undoes them instead.
-func (r *replica) settleChanges(ctx context.Context, discard bool) error {
+// started is as in isPublishing.
+func (r *replica) settleChanges(ctx context.Context, started time.Time, discard bool) error {
 	var made map[string]unpublished
 	for began, isFirst := time.Now(), true; ; isFirst = false {
 		for asked := time.Now(); !r.scannedAfter(asked); {
@@ -71,7 +84,7 @@ func (r *replica) settleChanges(ctx context.Context, discard bool) error {
 			made = r.unpublishedChanges()
 		}
 
-		isDone := !r.isPublishing(made)
+		isDone := !r.isPublishing(made, started)
 		if discard {
 			isDone = r.discard(made)
 		}
@@ -85,10 +98,12 @@ func (r *replica) settleChanges(ctx context.Context, discard bool) error {
 }
 
 // isPublishing reports whether one of the changes in made, which an earlier scan has found, is still on its way. One that the library
-// refuses is not, or a forgotten file would keep a group on its node.
-func (r *replica) isPublishing(made map[string]unpublished) bool {
+// refuses is not, or a forgotten file would keep a group on its node. A journal that was written after started counts, because it may
+// hold the only copy of what the run has consumed.
+func (r *replica) isPublishing(made map[string]unpublished, started time.Time) bool {
 	for path, is := range r.unpublishedChanges() {
-		if was, isMade := made[path]; isMade && verdictOn(was, is, true, false, closeGrace).why == "" {
+		was, isMade := made[path]
+		if isMade && (is.stranded.After(started) || verdictOn(was, is, true, false, closeGrace).why == "") {
 			return true
 		}
 	}

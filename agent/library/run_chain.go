@@ -58,6 +58,8 @@ type unpublished struct {
 	refused string // why the library rejects it
 	unfit   string // why the file cannot be published, regardless of the library's limits
 
+	stranded time.Time // when a database's journal was last written, if no program is left to apply it
+
 	special     bool // it is a link or a special file, or the agent cannot examine it
 	blocked     bool // it is the old name of a file whose new one is invalid
 	unconfirmed bool // it waits for the confirmation of a mass deletion
@@ -72,6 +74,9 @@ func (w *watcher) noteScan(began time.Time) {
 		u := unpublished{
 			since: s.changedAt(), base: s.Base.Origin(), open: s.open, deleted: s.Gone, sending: w.busy[path] || w.batches == maxBatches,
 			unfit: s.withheld, blocked: to != nil && to.badName, unconfirmed: asks && s.guarded,
+		}
+		if s.stranded {
+			u.stranded = time.Unix(0, s.journal.Changed)
 		}
 		if s.badName {
 			u.unfit = s.refused

@@ -246,7 +246,7 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 		} else {
 			lines = []string{blocked.Error()}
 		}
-		run.leftChanges = run.leftChanges || unscanned[i] != nil || w.r.isPublishing(made[i])
+		run.leftChanges = run.leftChanges || unscanned[i] != nil || w.r.isPublishing(made[i], w.window.began)
 		if !w.mayChange() {
 			continue
 		}

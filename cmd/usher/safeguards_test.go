@@ -239,7 +239,7 @@ func fileSafeguards() []safeguard {
 		command: ownGuard, console: ownGuard, file: notFiled,
 	}, {
 		name:    "files are deleted or restored",
-		from:    "files.fileRemove files.putFiles files.planRollback files.restoreAt console.deleteFileDialog",
+		from:    "files.fileRemove files.putFiles files.planRollback files.restoreAt files.offerTheRest console.deleteFileDialog",
 		command: ownGuard, console: because("it changes one file at a time, and asks for each"), file: notFiled,
 	}, {
 		name: "a database is uploaded with its journal", given: append(slices.Clip(withFiles), written("pay.db-wal", "changes")),

@@ -133,6 +133,7 @@ func TestStatusReportsWhyNewUsersAreRefused(t *testing.T) {
 		expect := func(when, reason string) {
 			t.Helper()
 			c.Settle()
+			time.Sleep(2 * time.Second) // The report that Settle has awaited may have been made before the change.
 			for _, n := range c.Up() {
 				s, err := n.API().Status(t.Context())
 				testkit.OK(t, err)

@@ -430,7 +430,12 @@ func (c *Cluster) Finals(ctx context.Context) (final []Final, revision uint64, e
 // admitted. It waits until every agent has the changes.
 func (c *Cluster) KnowUsers(ctx context.Context, license string) error {
 	client := c.Agents[0].Client
-	for _, s := range [][2]string{{"sign_in.access", "open"}, {"user.source", "header"}, {"door.trusted_networks", "127.0.0.0/8"}} {
+	settings := [][2]string{{"sign_in.access", "open"}, {"user.source", "header"}, {"door.trusted_networks", "127.0.0.0/8"}}
+	if _, err := client.Setting(ctx, "sign_in.access"); err != nil && strings.Contains(err.Error(), "there is no setting") {
+		settings = settings[1:] // The first release lacks it.
+	}
+
+	for _, s := range settings {
 		if _, err := client.SetSetting(ctx, s[0], s[1]); err != nil {
 			return fmt.Errorf("set %s: %w", s[0], err)
 		}

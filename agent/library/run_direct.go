@@ -205,7 +205,7 @@ func verdictOn(was, is unpublished, isOld, isLate bool, waited time.Duration) ve
 // verdict is verdictOn for this run. If isStrict is set, the run is a reload whose work has succeeded.
 func (w watchedFolder) verdict(path string, was, is unpublished, isStrict, isLate bool) verdict {
 	waited := time.Since(w.window.ended)
-	if !w.answersFor(path) { // The run waits briefly all the same, because it may have asked a server to write the file.
+	if !w.answersFor(path) { // The run waits briefly anyway, because it may have asked a server to write the file.
 		return verdictOn(was, is, true, waited >= publishTimeout, max(waited, closeGrace))
 	}
 

@@ -11,7 +11,7 @@ import (
 )
 
 // A scan sees the replacement of a data set as unrelated deletions and new files. If one half were published alone, other nodes would
-// have both sets or neither. So the watcher publishes together, whoever has made them:
+// have both sets or neither. So the watcher publishes these changes together, regardless of their author:
 //
 //   - a deletion in a top-level directory, and what changes there at about the same time, such as a marker or a manifest;
 //   - the deletions that needed confirmation, and the changed files of the same kind.

@@ -92,8 +92,9 @@ func TestSilentNodesCauseFewConnectionAttempts(t *testing.T) {
 	t.Parallel()
 	const watched = 12 * time.Second
 	size, silent := testtier.Size(10, 30), testtier.Size(3, 8)
-	// Ten agents make about 190 dials and 90 handshakes. Thirty make about 1,600 and 930 to 1,010.
-	mostDials, mostHandshakes := testtier.Size(300, 2500), testtier.Size(150, 1200)
+	// Ten agents make about 235 dials and 140 handshakes, and thirty about 1,600 and 1,000. The counts vary by a tenth with the order
+	// in which goroutines run, so the limits are half as high again.
+	mostDials, mostHandshakes := testtier.Size(350, 2500), testtier.Size(210, 1500)
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, size)
 		set(t, c.Node(1), "door.show_node", "true")

@@ -170,8 +170,12 @@ func (r *reports) keep(newest storedReport) {
 
 		// Our own urgent report does not wait for the budget on the ring, or if it says that a node has returned.
 		hasReturned := len(newest.Load.Unreachable) < len(old.Load.Unreachable)
-		if newest.ID == r.self && (r.onRing.Load() || hasReturned) {
+		switch {
+		case newest.ID != r.self:
+		case r.onRing.Load():
 			r.nextSend = time.Time{}
+		case hasReturned: // nextSend stays, or every later report would wait for the shifted schedule.
+			r.queue.QueueBroadcast(broadcast{r.self, newest.raw})
 		}
 	}
 

@@ -21,10 +21,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A shared engine has the routes n0, which fails, and n1. The user is at n0, or at n2, which is no route. The golden file lists the
-// attempts of one request in order, and what the user gets when.
+// The golden file lists the attempts of one request in order, and what the user gets when. In its first part, a shared engine has the
+// routes n0, which fails, and n1. The user is at n0, or at n2, which is no route. For the second part, see ownerCase.
 func TestRequestChoosesItsRoutesAndWaits(t *testing.T) {
-	testtier.Cluster(t, "starts three doors for each of about 170 cases")
+	testtier.Cluster(t, "starts three doors for each of about 300 cases")
 	renameThirdEngine := func(nd *node, c *Config) {
 		if nd.name == "n2" {
 			c.Local = []session.Engine{otherEngine{nd.engine}}
@@ -34,6 +34,13 @@ func TestRequestChoosesItsRoutesAndWaits(t *testing.T) {
 	var table strings.Builder
 	for _, c := range routeCases() {
 		bubbleWith(t, 3, renameThirdEngine, func(s *testCluster) {
+			fmt.Fprintf(&table, "%-70s%s\n", c.name(), c.run(s))
+		})
+	}
+	table.WriteString("\n")
+	for _, c := range ownerCases() {
+		configure := func(nd *node, cfg *Config) { cfg.Homes = c.homes() }
+		bubbleWith(t, 3, configure, func(s *testCluster) {
 			fmt.Fprintf(&table, "%-70s%s\n", c.name(), c.run(s))
 		})
 	}
@@ -180,22 +187,28 @@ type attemptLog struct {
 	nodes []string
 }
 
-// intercept returns a handler that logs the attempts at a node, and refuses them unless refusal is "".
-func (l *attemptLog) intercept(nd *node, refusal string, began time.Time) *agentsFunc {
+// intercept returns a handler that logs the attempts at a node. script lists their refusals, separated by " then ". The last one repeats,
+// and "" or "works" lets an attempt pass.
+func (l *attemptLog) intercept(nd *node, script string, began time.Time) *agentsFunc {
 	handler := agentsFunc(func(inner http.Handler, w http.ResponseWriter, r *http.Request) {
-		isAttempt := r.Header.Get(fieldSession) != ""
-		if isAttempt {
+		refusal := ""
+		if r.Header.Get(fieldSession) != "" {
 			l.mu.Lock()
 			l.nodes = append(l.nodes, nd.name)
+			next, rest, _ := strings.Cut(script, " then ")
+			refusal, script = next, cmp.Or(rest, script)
 			l.mu.Unlock()
 		}
-		if !isAttempt || refusal == "" {
+		if refusal == "" || refusal == otherWorks {
 			inner.ServeHTTP(w, r)
 			return
 		}
 
 		_, _ = io.Copy(io.Discard, r.Body)
 		writeRefusal(w.Header(), refusal, time.Since(began))
+		if refusal == "moved" {
+			w.Header().Set(fieldMovedTo, string(peer.MakeEngineID(otherOf[nd.id], "app")))
+		}
 		w.WriteHeader(http.StatusServiceUnavailable)
 	})
 	return &handler
@@ -207,6 +220,8 @@ func writeRefusal(h http.Header, refusal string, lasted time.Duration) {
 		"just dead": session.RefusedDead, "long dead": session.RefusedDead, "silent": session.RefusedBusy, "busy": session.RefusedBusy,
 		"circuit": session.RefusedBusy, "unhealthy": session.RefusedUnhealthy, "not here": session.RefusedNotHere, "lost": session.RefusedLost,
 		"hung": session.RefusedUnhealthy, "gone": session.RefusedGone, "unreachable": session.RefusedUnreachable,
+		"moved": session.RefusedMoved, "ended": session.RefusedEnded, "another user": session.RefusedOtherUser, "full": session.RefusedFull,
+		"no seat": session.RefusedNoSeat, "not home": session.RefusedNotHome,
 	}[refusal]
 	h.Set(session.HeaderRefused, string(code))
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/retry"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
@@ -462,12 +463,15 @@ func TestOwnerReportsOpenCircuitToOtherDoorsAsBusy(t *testing.T) {
 		t.Errorf("refused as %q, want engine_busy", got)
 	}
 	f := refusalOf(&upstream.Response{Status: w.Code, Header: w.Header()})
-	act, page := decide(attempt{Failure: *f, replayable: true})
-	if act != giveUp || page.Code != "engine_circuit_open" || page.RetryAfter != 1500*time.Millisecond || f.Sent {
-		t.Errorf("decide = %v, %+v; want to give up with engine_circuit_open and a retry after 1.5s", act, page)
+	facts := retry.Facts{Failure: *f.On("a/app"), IsIntact: true}
+	_, step := retry.Next(retry.Record{}, facts)
+	if step.Do != retry.GiveUp || step.Problem.Code != "engine_circuit_open" || step.Problem.RetryAfter != 1500*time.Millisecond || f.Sent {
+		t.Errorf("Next = %+v, want to give up with engine_circuit_open and a retry after 1.5s", step)
 	}
-	if act, _ = decide(attempt{Failure: *f, replayable: true, opening: true}); act != moveSession {
-		t.Errorf("decide for an opening session = %v, want moveSession", act)
+
+	facts.IsOpening = true
+	if _, step = retry.Next(retry.Record{}, facts); step.Do != retry.MoveSession {
+		t.Errorf("Next for an opening session = %+v, want MoveSession", step)
 	}
 }
 

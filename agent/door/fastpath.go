@@ -106,7 +106,7 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 		r.rememberCookies(cookie.Token{Session: b.Session, Engine: inCookie, Issued: b.Issued, Moves: b.Moves, User: b.User})
 		d.recordResult(r, &x.result)
 	}
-	return done, x.failure
+	return done, x.failure.On(b.Engine)
 }
 
 // bound returns the session and the engine that the request's cookie names. It returns false if the request must take the slow path.

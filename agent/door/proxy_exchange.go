@@ -7,26 +7,18 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/audit"
-	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/retry"
 	"github.com/ushercluster/usher/agent/door/session"
-	"github.com/ushercluster/usher/agent/placement"
-	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/agent/wire/gzipped"
 	"github.com/ushercluster/usher/agent/wire/h2"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-// maxAttempts limits how often decide handles a failure of one request. The routes and waits on one engine count as one attempt, and the
-// count starts again after a wait for any engine.
-const maxAttempts = 4
-
-// maxFollows limits how many moves by operators a request follows to find its session.
-const maxFollows = 32
 
 // exchange is a user's request on the slow path, which chooses an engine and retries failed attempts, on another engine if
 // necessary.
@@ -42,17 +34,17 @@ type exchange struct {
 	body     *body
 	document string
 	user     string        // "" for an anonymous user
-	engine   peer.EngineID // the engine that responded or was tried last
+	engine   peer.EngineID // the engine that responded or was tried last, by its route
 	session  session.ID
-	isNew    bool               // the current attempt opens a new session on a remote engine
-	spare    *routes.Route      // another route to the engine of the current attempt, which then need not wait for its own; or nil
-	history  *session.History   // set while this node adopts the session from another route
-	seenHung bool               // an earlier route has found the engine of the current attempt hung
 	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
 	stream   *admission         // set if the response is an event stream
 	auth     *authResult        // nil without forward authentication
 
-	waitsUntil time.Time // the limit of awaitAnyEngine; zero until the request has waited for an engine
+	past    retry.Record
+	binding balancer.Binding // of the current visit to an engine
+	history *session.History // set while this node adopts the session from another route
+	sentAt  time.Time        // when the current attempt began
+	waiting int64            // the memory that the request counts in Door.heldBytes between its attempts
 }
 
 // handleUser serves a user's request. It runs in the connection's goroutine.
@@ -276,101 +268,6 @@ func (x *exchange) takeBody() bool {
 		x.reply.broken = true
 	}
 	return false
-}
-
-// forward sends the request to its session's engine, and moves the session if necessary.
-func (x *exchange) forward(fastFailure *session.Failure) {
-	ctx, done := x.body.context(x.r.Context())
-	defer done()
-	if x.r.Method == http.MethodGet { // only GET requests get event streams
-		ctx, x.cancel = context.WithCancel(ctx)
-		defer func() { x.d.closeStream(x.stream, x.reply.cause); x.cancel() }()
-	}
-	b, pr := x.bind(ctx)
-	var tried []peer.EngineID
-	var refused session.Refusal
-	repeated, follows := false, 0
-	for tries := maxAttempts; tries > 0; tries-- {
-		for pr != nil && x.awaitAnyEngine(ctx, pr, refused) {
-			tried = nil
-			tries = maxAttempts
-			b, pr = x.bind(ctx)
-		}
-		if pr != nil {
-			x.refuse(pr)
-			return
-		}
-		// After a failure on the fast path, stay with that engine for now, so that the failure is attributed to it.
-		if fastFailure == nil && !b.Keyed() {
-			b = x.d.moves.Follow(b, x.expired)
-		}
-		// Follow has led to a session that was opened for another user with the same cookie, so this user needs a separate one.
-		if b.Open == session.OpenNew && b.User != cookie.UserOf(x.req.user) {
-			b, pr = x.open(ctx, tried)
-			continue
-		}
-		if !x.set.has(b.Engine) { // the engine now belongs to another application
-			b, pr = x.reopen(ctx, b, tried)
-			continue
-		}
-		f := x.tryRoutes(ctx, b, fastFailure)
-		if fastFailure = nil; f == nil {
-			x.req.conn.notePinnedEngine(x.engine)
-			return
-		}
-		// If the client failed to send its body, that is the cause, whatever error the attempt reported.
-		if pr := x.body.clientProblem(); pr != nil {
-			f = &session.Failure{Final: pr, Sent: true, Err: f.Err}
-		}
-		x.d.recordFailure(x, f)
-		refused = f.Refusal
-		// The engine never got the new session, so it must not count toward its load.
-		if !f.Sent && b.Decided != 0 {
-			x.d.balancer.Undo(b)
-		}
-		if f.ClientGone {
-			x.reply.broken = true
-			return
-		}
-		act, page := decide(attempt{
-			Failure: *f, opening: b.Opening(),
-			replayable: x.replayable(f), repeated: repeated, failAfter: x.set.Place.FailAfter,
-		})
-		switch act {
-		case giveUp:
-			x.refuse(page)
-			return
-		case retryEngine:
-			repeated = true
-		case openForThisUser:
-			b, pr = x.openBeside(ctx, b, tried)
-		case replaceSession:
-			b, pr = x.reopen(ctx, b, tried)
-		case followSession:
-			if b = x.follow(b, f.MovedTo); follows < maxFollows {
-				follows, tries = follows+1, tries+1 // following a move is not a failed attempt
-			}
-		case moveSession:
-			if f.Refusal.Cause() == placement.NotHome && follows < maxFollows {
-				follows, tries = follows+1, tries+1 // looking for the document's home is not a failed attempt either
-			}
-			tried = append(tried, x.d.routes().All(b.Engine)...)
-			b, pr = x.relocate(ctx, b, f.Refusal, tried)
-		}
-	}
-	x.refuse(page.NoEngine)
-}
-
-// replayable reports whether the request can be sent once more (RFC 9110 9.2.2).
-func (x *exchange) replayable(f *session.Failure) bool {
-	// Part of the response has been sent, or part of a streamed body has been consumed.
-	if x.reply.status != 0 || !x.body.replayable() {
-		return false
-	}
-	if !f.Sent {
-		return true
-	}
-	return idempotent(x.req.Method)
 }
 
 // idempotent follows RFC 9110 9.2.2.

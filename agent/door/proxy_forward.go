@@ -22,9 +22,6 @@ import (
 // out.
 const ownerGrace = 5 * time.Second
 
-// maxOwnerTries limits how often one attempt is sent to an unreachable owner.
-const maxOwnerTries = 3
-
 // extendTimeouts extends the timeouts of a request to an owner.
 func extendTimeouts(q *upstream.Request, more time.Duration) {
 	if q.HeadTimeout += more; q.AnswerIdle > 0 {
@@ -32,14 +29,29 @@ func extendTimeouts(q *upstream.Request, more time.Duration) {
 	}
 }
 
-// try makes one attempt to serve the request on b's engine, local or remote. It returns nil if the user got a response, even a
-// truncated one. A non-nil fastFailure is the failure of an attempt that the fast path has already made.
-func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *session.Failure) *session.Failure {
+// try makes one attempt on the current route, local or remote. It returns nil if the user got a response, even a truncated one.
+func (x *exchange) try(ctx context.Context) (f *session.Failure) {
+	b := x.binding
+	b.Engine = x.engine
+	x.sentAt = x.d.cfg.Now()
+	c, q := x.prepare(b)
+
+	if node := b.Engine.Node(); node == x.d.cfg.Self {
+		f = x.d.forwardToEngine(ctx, c, q, x.reply, x.set.Traffic.WebSocketPing)
+	} else {
+		writeClaim(q.Header, c)
+		f = x.forwardToOwner(ctx, q, node)
+	}
+	return f.On(b.Engine)
+}
+
+// prepare returns the claim and the request of an attempt, and sets how the response is edited.
+func (x *exchange) prepare(b balancer.Binding) (session.Claim, *upstream.Request) {
 	c := session.Claim{
 		Session: b.Session, Engine: b.Engine.Name(), Open: b.Open, Age: x.d.age(b.Issued), Document: x.document, User: x.user,
 		SignIn: x.req.sessionSignIn(), Trace: b.Trace,
 		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.MovedFrom, Left: b.Left,
-		Decided: b.Decided, From: x.d.cfg.Self, History: x.history, SeenHung: x.seenHung,
+		Decided: b.Decided, From: x.d.cfg.Self, History: x.history, SeenHung: x.past.SeenHung,
 	}
 	if b.Open == session.OpenMove {
 		c.Moves = uint16(min(b.Moves, math.MaxUint16))
@@ -61,6 +73,7 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 	}
 	served := x.d.nodeName(b.Engine.Node()) // look it up now: a removed node has no name later
 	x.reply.edit = func(h http.Header) {
+		x.countWaiting(0) // The response may last for hours.
 		changeHeader(h, x.set.Application.Answer)
 		x.req.addPrefixes(h)
 		x.set.Rewrite.rewriteCookies(h, x.req.client.secure)
@@ -87,115 +100,43 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 	if cookies != nil {
 		cookies.restore(q.Header)
 	}
-	node := b.Engine.Node()
-	if node == x.d.cfg.Self {
-		if fastFailure != nil {
-			return fastFailure
-		}
-		return x.d.forwardToEngine(ctx, c, q, x.reply, x.set.Traffic.WebSocketPing)
-	}
-	writeClaim(q.Header, c)
-	x.isNew = b.Open == session.OpenNew && b.Opening()
-	return x.forwardToOwner(ctx, q.Header, node, fastFailure)
+	return c, q
 }
 
-// forwardToOwner sends the request to a remote owner, directly or through a relay. h contains the claim.
-func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.ID, fastFailure *session.Failure) *session.Failure {
-	f, began := fastFailure, x.d.cfg.Now()
-	for try := 1; ; try++ {
-		var over bool
-		if fastFailure == nil {
-			f, over = x.tryOwner(ctx, h, node)
-		}
-		fastFailure = nil
-		// An agent that is stopping or starting may refuse requests but pass checks, so the request's own wait ends the hold too.
-		waited := x.d.cfg.Now().Sub(began)
-		if x.req.WebSocket { // These are refused for as long as the agent finishes slow requests.
-			waited -= peers.StopPatience
-		}
-		stopped := f != nil && f.Refusal == session.RefusedGone && x.awaitsRestart() &&
-			waited < x.d.holdAt(x.engine, x.set, x.document).For
-		if stopped {
-			f.Refusal = session.RefusedUnreachable
-		}
-		if over || f == nil || f.Refusal != session.RefusedUnreachable {
-			return f
-		}
-		failed := x.d.cfg.Now()
-		// Check whether the owner is reachable, and through which agent.
-		if s, _ := x.d.peers.Reach(node); s == peers.Reachable || f.RelayFailed {
-			select {
-			case <-x.d.peers.Check(node):
-			case <-ctx.Done():
-			}
-		}
-		if x.lost() {
-			f.Refusal = session.RefusedGone
-			return f
-		}
-		if stopped && x.replayable(f) && pause(ctx, restartPause) {
-			try-- // the hold limits these attempts
-			continue
-		}
-		// While requests are held for the silent owner, try again. The next attempt waits until the owner returns or the hold ends.
-		if x.replayable(f) && x.held() && ctx.Err() == nil && try <= maxOwnerTries {
-			continue
-		}
-		// If the agent has sent data since the failure, it was only slow or has restarted, so further attempts are worthwhile.
-		answers := !x.d.peers.To(node).Heard().Before(failed)
-		if !x.replayable(f) || try >= maxOwnerTries || try > 1 && !answers {
-			return f
-		}
-	}
-}
-
-// pause waits for d, and returns false if ctx is done first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// tryOwner sends the request once to the session's owner, directly or through a relay. f is nil on success. over is true if the caller
-// must not try this owner again.
-func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f *session.Failure, over bool) {
+// forwardToOwner sends the request once to a remote owner, directly or through a relay. It first waits for one that is silent.
+func (x *exchange) forwardToOwner(ctx context.Context, q *upstream.Request, node peer.ID) *session.Failure {
 	if f := x.awaitOwner(ctx, node); f != nil {
-		return f, true
+		f.Settled = true
+		return f
 	}
 	if x.lost() {
-		return session.Refuse(session.RefusedGone), true
+		return &session.Failure{Refusal: session.RefusedGone, Settled: true}
 	}
+
 	if s, via := x.d.peers.Reach(node); s == peers.Relayed {
-		f := x.forwardByRelay(ctx, h, node, via)
-		return f, f == nil || !f.RelayFailed
+		return x.forwardByRelay(ctx, q, node, via)
 	}
-	q := x.d.request(x.reply, h, x.body)
 	extendTimeouts(q, ownerGrace)
-	return x.forwardToAgent(ctx, q, node), false
+	return x.forwardToAgent(ctx, q, node)
 }
 
 // forwardByRelay sends the request through the agent via, which can reach the owner although this door cannot.
-func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via peer.ID) *session.Failure {
-	if !x.body.replayable() {
-		return session.Refuse(session.RefusedUnreachable)
-	}
-	q := x.d.request(x.reply, h, x.body)
+func (x *exchange) forwardByRelay(ctx context.Context, q *upstream.Request, node, via peer.ID) *session.Failure {
 	q.Header[fieldVia] = []string{string(node)}
 	extendTimeouts(q, 2*ownerGrace)
 	x.d.metrics.relays.Inc()
-	switch g := x.forwardToAgent(ctx, q, via); {
-	case g == nil:
+	f := x.forwardToAgent(ctx, q, via)
+	if f == nil {
 		return nil
-		// The relay cannot reach the owner, or is gone itself. Neither shows that the owner is lost.
-	case g.Refusal == session.RefusedUnreachable, g.Refusal == session.RefusedGone && g.Err != nil:
-		g.Refusal, g.RelayFailed = session.RefusedUnreachable, true
-		return g
-	default:
-		return g
 	}
+
+	// The relay cannot reach the owner, or is gone itself. Neither shows that the owner is lost.
+	f.RelayFailed = f.Refusal == session.RefusedUnreachable || f.Refusal == session.RefusedGone && f.Err != nil
+	if f.RelayFailed {
+		f.Refusal = session.RefusedUnreachable
+	}
+	f.Settled = !f.RelayFailed
+	return f
 }
 
 // request builds the upstream request for one attempt. It copies h.
@@ -302,7 +243,7 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 	// If no work depends on this node, a request that only reads may be abandoned and sent elsewhere instead of being held. The hold still
 	// protects a response of an open session once it has begun.
 	q.Movable = q.Safe && !x.needsOwner()
-	if !q.Movable || !x.isNew {
+	if !q.Movable || !x.isNew() {
 		q.Hold = x.d.sentHold(x.set, x.document)
 	}
 	resp, err := pool.RoundTrip(ctx, q)

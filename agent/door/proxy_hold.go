@@ -7,6 +7,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/retry"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -16,9 +17,6 @@ const (
 	maxHeldBytes = 256 << 20
 	heldOverhead = 32 << 10 // memory per request, for its goroutine and buffers
 )
-
-// restartPause is the pause between two attempts to reach an agent that has said that it stops.
-const restartPause = 100 * time.Millisecond
 
 // hold returns how long the application's sessions wait for a silent node.
 func (s *Settings) hold() time.Duration { return max(s.Place.Hold, peers.ShortestHold) }
@@ -32,11 +30,11 @@ func (d *Door) holdAt(e peer.EngineID, set *Settings, document string) peers.Hol
 	return d.cfg.Directory().Hold(e, set.Place.Hold)
 }
 
-// sentHold returns the hold for a request that is being sent. The hold cannot be changed afterward, so it is limited to homeWait if
+// sentHold returns the hold for a request that is being sent. The hold cannot be changed afterward, so it is limited to retry.HomeWait if
 // the document has a home, which may move meanwhile.
 func (d *Door) sentHold(set *Settings, document string) time.Duration {
 	if d.homeOf(document) != nil {
-		return min(set.hold(), homeWait)
+		return min(set.hold(), retry.HomeWait)
 	}
 	return set.hold()
 }
@@ -50,12 +48,15 @@ func (d *Door) closeOverdueSockets(node peer.ID, o peers.Outage) {
 	}), ending.NodeLost)
 }
 
+// isNew reports whether the current attempt opens a new session.
+func (x *exchange) isNew() bool { return x.binding.Open == session.OpenNew && x.binding.Opening() }
+
 // lost reports whether the request's session must leave its engine's node. A new session has no work to lose, so it is not held.
 func (x *exchange) lost() bool {
-	if x.spare != nil {
+	if x.past.HasSpare() {
 		return x.d.peers.Avoids(x.directory(), x.engine.Node())
 	}
-	if x.isNew {
+	if x.isNew() {
 		return x.d.peers.IsLost(x.directory(), x.engine.Node())
 	}
 	return x.expired(x.engine)
@@ -67,16 +68,23 @@ func (x *exchange) expired(e peer.EngineID) bool {
 }
 
 // needsOwner reports whether the request's session has work that only its engine's node leads to.
-func (x *exchange) needsOwner() bool { return !x.isNew && x.spare == nil }
+func (x *exchange) needsOwner() bool { return !x.isNew() && !x.past.HasSpare() }
 
 // held reports whether the request must wait for its engine's node.
 func (x *exchange) held() bool {
 	return x.needsOwner() && x.d.peers.Holds(x.directory(), x.engine.Node(), x.d.holdAt(x.engine, x.set, x.document))
 }
 
-// awaitsRestart reports whether the request's session stays although its owner has stopped.
-func (x *exchange) awaitsRestart() bool {
-	return x.needsOwner() && x.d.holdAt(x.engine, x.set, x.document).Restart && !x.expired(x.engine)
+// restartHold returns how long the request waits for an owner that says that it stops, or 0 if its session does not stay there.
+func (x *exchange) restartHold() time.Duration {
+	hold := x.d.holdAt(x.engine, x.set, x.document)
+	switch {
+	case !x.needsOwner() || !hold.Restart || x.expired(x.engine):
+		return 0
+	case x.req.WebSocket: // These are refused for as long as the agent finishes slow requests.
+		return hold.For + peers.StopPatience
+	}
+	return hold.For
 }
 
 // longestWait returns how long a request waits for an owner at most. Reachability checks normally end the hold earlier. The limit is
@@ -87,8 +95,22 @@ func (x *exchange) longestWait(hold time.Duration) time.Duration {
 
 // beginWait counts the memory of a request that waits for an owner, until end is called. It returns false if there is no room.
 func (x *exchange) beginWait() (end func(), ok bool) {
-	size := heldSize(x.header, x.r.RequestURI, x.body.small)
+	size := x.heldSize()
 	return func() { x.d.heldBytes.Add(-size) }, x.d.heldBytes.Add(size) <= maxHeldBytes
+}
+
+// mayWait reports whether the door has memory for the request to pause between attempts, and is not shutting down.
+func (x *exchange) mayWait() bool {
+	hasRoom := x.waiting > 0 || x.d.heldBytes.Load()+x.heldSize() <= maxHeldBytes
+	return hasRoom && !x.d.sockets.isClosing()
+}
+
+// countWaiting sets the memory that the request counts from its first pause until its response begins.
+func (x *exchange) countWaiting(size int64) {
+	if size != x.waiting {
+		x.d.heldBytes.Add(size - x.waiting)
+		x.waiting = size
+	}
 }
 
 // directory returns the current snapshot of the cluster's nodes and stores it in x.dir. The snapshot that the request began with may be
@@ -116,7 +138,7 @@ func (x *exchange) awaitOwner(ctx context.Context, node peer.ID) *session.Failur
 		var checked <-chan struct{}
 		var paused <-chan time.Time
 		if x.dir.Departed(node) { // only gossip ends this wait
-			paused = time.After(restartPause)
+			paused = time.After(retry.RestartPause)
 		} else {
 			checked = x.d.peers.Check(node)
 		}
@@ -140,14 +162,14 @@ func (x *exchange) awaitOwner(ctx context.Context, node peer.ID) *session.Failur
 }
 
 // heldSize estimates the memory of a waiting request.
-func heldSize(h http.Header, target string, body []byte) int64 {
-	head := len(target)
-	for name, values := range h {
+func (x *exchange) heldSize() int64 {
+	head := len(x.r.RequestURI)
+	for name, values := range x.header {
 		for _, v := range values {
 			head += len(name) + len(v)
 		}
 	}
-	return int64(heldOverhead + 2*head + cap(body)) // the headers count twice, because the connection's buffer has a copy
+	return int64(heldOverhead + 2*head + cap(x.body.small)) // the headers count twice, because the connection's buffer has a copy
 }
 
 // isSafe reports whether a request only reads. Idempotence is not enough to abandon a request: an owner that recovers could apply a

@@ -5,11 +5,8 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
-	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/ending"
-	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -22,11 +19,6 @@ type Homes interface {
 	Enter(ctx context.Context, document string, open bool) (leave func(), err error)
 	HandOver(ctx context.Context, document string, to peer.ID) error
 }
-
-const (
-	homeWait  = 20 * time.Second // how long a request waits for a home that is being claimed or moved
-	homeRetry = 200 * time.Millisecond
-)
 
 func (d *Door) hasHomes() bool { return d.cfg.Homes != nil && d.cfg.Homes.Enabled() }
 
@@ -75,24 +67,6 @@ func (d *Door) enterHome(ctx context.Context, c *session.Claim) (leave func(), f
 		return leave, nil
 	}
 	return func() {}, nil
-}
-
-// awaitHome repeats an attempt that failed with f while this door and the owner disagree about the document's home. Either may have
-// the older state.
-func (x *exchange) awaitHome(ctx context.Context, b balancer.Binding, f *session.Failure) *session.Failure {
-	var began time.Time
-	for f != nil && x.disputes(f.Refusal, b.Engine.Node()) && x.replayable(f) {
-		if began = cmp.Or(began, time.Now()); time.Since(began) >= homeWait {
-			return &session.Failure{Final: page.HomeUnavailable}
-		}
-		select {
-		case <-time.After(homeRetry):
-		case <-ctx.Done():
-			return &session.Failure{ClientGone: true, Err: context.Cause(ctx)}
-		}
-		f = x.try(ctx, b, nil)
-	}
-	return f
 }
 
 // disputes reports whether a node has refused a request on the grounds that it is not the document's home, or that the document has none,

@@ -1,14 +1,12 @@
 package door
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/egress"
-	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -18,81 +16,16 @@ import (
 
 // While an engine restarts or is silent, requests wait until it returns or usher has decided that it is dead.
 
-const (
-	// enginePause is the pause between two attempts to reach an engine that may be restarting.
-	enginePause = 250 * time.Millisecond
-
-	// silenceDecided is more than the probes need to declare a silent engine dead, apart from session.hold.
-	silenceDecided = 30 * time.Second
-
-	// returnNoticed is the time in which probes and gossip notice that a restarted engine is healthy.
-	returnNoticed = time.Second
-)
-
-// engineWait is a request's wait for the engine of its session.
-type engineWait struct {
-	until   time.Time
-	hasRoom bool   // the door has memory for the request
-	end     func() // releases that memory
-}
-
-// beginEngineWait starts a wait after the failure f. The caller must end it.
-func (x *exchange) beginEngineWait(f *session.Failure) *engineWait {
-	now := x.d.cfg.Now()
-	x.waitsUntil = now // It does not wait again as a new user.
-
-	// The request needs a limit of its own, because an engine that keeps crashing is never dead for long.
-	w := &engineWait{until: now.Add(x.set.Place.FailAfter + enginePause)}
-	if f.Silent {
-		w.until = w.until.Add(silenceDecided + x.set.hold())
-	}
-
-	w.end, w.hasRoom = x.beginWait()
-	return w
-}
-
-// mayKeepWaiting reports whether a wait has memory and time left, and delays no shutdown.
-func (x *exchange) mayKeepWaiting(w *engineWait) bool {
-	return w.hasRoom && x.d.cfg.Now().Before(w.until) && !x.d.sockets.isClosing()
-}
-
-// repeat makes another attempt on the same route, after a pause.
-func (x *exchange) repeat(ctx context.Context, b balancer.Binding) *session.Failure {
-	if !pause(ctx, enginePause) {
-		return &session.Failure{ClientGone: true, Err: context.Cause(ctx)}
-	}
-
-	x.spare = nil // A request that waits has chosen its route, so it is held if that node falls silent.
-	return x.awaitHome(ctx, b, x.try(ctx, b, nil))
-}
-
 // outages holds since when new users have found all engines of an application down. The zero value is ready to use.
 type outages struct {
 	since sync.Map // a time.Time for each name of an application
 }
 
-// awaitAnyEngine lets a request that was refused with pr wait while its application's last engines may be restarting. It reports whether
-// one seems to have returned. refused is the last refusal of an engine, if any.
-func (x *exchange) awaitAnyEngine(ctx context.Context, pr *page.Problem, refused session.Refusal) bool {
-	wasDown := refused == session.RefusedDead || refused == session.RefusedUnhealthy
-	mayPass := pr.Code == page.NoEngine.Code && (pr.EnginesDown || wasDown)
-	if !mayPass || !x.body.replayable() {
-		return false
-	}
-
-	if x.waitsUntil.IsZero() {
-		since, _ := x.d.outages.since.LoadOrStore(x.set.Application.Name, x.d.cfg.Now())
-		x.waitsUntil = since.(time.Time).Add(x.set.Place.FailAfter + returnNoticed)
-	}
-	end, hasRoom := x.beginWait()
-	defer end()
-
-	for hasRoom && x.d.cfg.Now().Before(x.waitsUntil) && !x.d.sockets.isClosing() && pause(ctx, enginePause) {
-		if slices.ContainsFunc(x.d.enginesOf(x.set), isOpen) {
-			return true
-		}
-	}
-	return false
+// of returns when the outage of an application began, or the zero time.
+func (o *outages) of(set *Settings) time.Time {
+	stored, _ := o.since.Load(set.Application.Name)
+	since, _ := stored.(time.Time)
+	return since
 }
 
 // endOutages forgets the outages that are over.

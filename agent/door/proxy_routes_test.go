@@ -61,7 +61,7 @@ type cutOffCase struct {
 // try lets gossip report the other node's return at a reading of the directory. It reports whether the request has lasted until then.
 func (c cutOffCase) try(s *testCluster, returnsAt int) bool {
 	cutOff, other := s.nodes[0], s.nodes[1]
-	s.change(func(set *Settings) { set.Place.FailAfter = enginePause })
+	s.change(func(set *Settings) { set.Place.FailAfter = 250 * time.Millisecond })
 	s.mu.Lock()
 	s.editDirectory = shareEngine
 	s.mu.Unlock()

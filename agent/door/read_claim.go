@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -216,32 +215,8 @@ func describeSession(h http.Header, c session.Claim) {
 	}
 }
 
-const (
-	// seatRetry is the Retry-After value if it is unknown when a seat will be free.
-	seatRetry = time.Minute
-	// maxSeatRetry is the largest Retry-After value. The next known release of a seat may be four weeks away, but a user may leave
-	// or a new license may be applied sooner.
-	maxSeatRetry = 15 * time.Minute
-	// maxSeatText limits the length of NoSeat.Text between agents.
-	maxSeatText = 1 << 10
-)
-
-// problemNoSeat returns the error page for a user who gets no seat. If another node may have one, the status is 503, so that load
-// balancers try another door.
-func problemNoSeat(e *session.NoSeat) *page.Problem {
-	p := *page.NoSeat
-	if e != nil && e.Away {
-		p = *page.NoQuorum
-	}
-	p.RetryAfter = seatRetry
-	if e != nil {
-		p.Title = e.Text
-		if e.Free > 0 {
-			p.RetryAfter = min(e.Free, maxSeatRetry)
-		}
-	}
-	return &p
-}
+// maxSeatText limits the length of NoSeat.Text between agents.
+const maxSeatText = 1 << 10
 
 // fieldSiblings is the header that lists the browser's other sessions between agents.
 const fieldSiblings = "X-Usher-Siblings"

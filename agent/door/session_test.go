@@ -165,7 +165,7 @@ func TestRetryAfterForASeatIsCapped(t *testing.T) {
 	for free, want := range map[time.Duration]time.Duration{
 		0: time.Minute, time.Second: time.Second, 28 * 24 * time.Hour: 15 * time.Minute,
 	} {
-		if got := problemNoSeat(&session.NoSeat{Free: free}).RetryAfter; got != want {
+		if got := (&session.NoSeat{Free: free}).Problem().RetryAfter; got != want {
 			t.Errorf("a seat is free in %v: try again in %v, want %v", free, got, want)
 		}
 	}

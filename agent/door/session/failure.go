@@ -87,8 +87,34 @@ type NoSeat struct {
 
 func (e *NoSeat) Error() string { return e.Text }
 
+const (
+	// seatRetry is the Retry-After value if it is unknown when a seat will be free.
+	seatRetry = time.Minute
+	// maxSeatRetry is the largest Retry-After value. The next known release of a seat may be four weeks away, but a user may leave
+	// or a new license may be applied sooner.
+	maxSeatRetry = 15 * time.Minute
+)
+
+// Problem returns the error page for a user who gets no seat. If another node may have one, the status is 503, so that load balancers try
+// another door. e may be nil.
+func (e *NoSeat) Problem() *page.Problem {
+	p := *page.NoSeat
+	if e != nil && e.Away {
+		p = *page.NoQuorum
+	}
+	p.RetryAfter = seatRetry
+	if e != nil {
+		p.Title = e.Text
+		if e.Free > 0 {
+			p.RetryAfter = min(e.Free, maxSeatRetry)
+		}
+	}
+	return &p
+}
+
 // Failure describes an attempt that got no response from an engine.
 type Failure struct {
+	Route          peer.EngineID // of the attempt; set by the entry door
 	Refusal        Refusal
 	DeadFor        time.Duration // with RefusedDead: how long the engine has been dead
 	CircuitOpenFor time.Duration // with RefusedBusy: how long the circuit breaker stays open; 0 if it is closed
@@ -97,9 +123,18 @@ type Failure struct {
 	MovedTo        peer.EngineID // with RefusedMoved
 	Sent           bool          // an engine may have seen the request
 	RelayFailed    bool          // with RefusedUnreachable: the relay failed, and the owner's state is unknown
+	Settled        bool          // the door has waited for the owner, or a relay has reached it, so another try would not help
 	Final          *page.Problem // if set, do not retry but send this error page
 	ClientGone     bool          // the client has disconnected
 	Err            error         // for the log
+}
+
+// On sets the route of a failure, and returns f, which may be nil.
+func (f *Failure) On(route peer.EngineID) *Failure {
+	if f != nil {
+		f.Route = route
+	}
+	return f
 }
 
 // Refuse returns the failure for a refusal.

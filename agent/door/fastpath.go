@@ -41,9 +41,10 @@ type fastPath struct {
 	opens    bool                 // the request may be the session's first for its document; set on the owner only
 	pausing  bool                 // the response has begun, and the door is waiting for more of it
 
-	out     []byte // write buffer
-	head    int    // length of the request's header section in out
-	caching []byte // the engine's Cache-Control value, if the response must be private
+	sentAt  time.Time // when the request was sent to a local engine
+	out     []byte    // write buffer
+	head    int       // length of the request's header section in out
+	caching []byte    // the engine's Cache-Control value, if the response must be private
 	result  result
 	cause   error            // why the response was truncated
 	failure *session.Failure // for the slow path; nil when no engine can have seen the request
@@ -262,11 +263,11 @@ func (x *fastPath) fallBack(f *session.Failure) bool {
 // fallBackFrom is like fallBack, for an error that occurred while the request was sent or the response was awaited. stale means
 // that the pooled connection may have died while it was idle.
 func (x *fastPath) fallBackFrom(err error, stale bool) bool {
-	// A stale connection is no fault of the engine. Start over if sending the request again is harmless.
-	if stale && (idempotent(x.r.Method) || isNotSent(err)) {
+	// Start over as a pool would after a stale connection, unless the engine may have died on the request.
+	f := session.Diagnose(context.Background(), err)
+	if stale && !f.Closed && (idempotent(x.r.Method) || isNotSent(err)) {
 		return x.fallBack(nil)
 	}
-	f := session.Diagnose(context.Background(), err)
 	if x.row == nil { // the failed connection led to the owner, not to the engine
 		return x.fallBack(f.ForOwner())
 	}

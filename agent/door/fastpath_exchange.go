@@ -124,13 +124,13 @@ func (x *fastPath) takeBody() bool {
 // awaitHead sends the request in x.out and reads the response's header section, each within limit ticks. The time is measured as work
 // of the engine if that is local.
 func (x *fastPath) awaitHead(w *upstream.BorrowedConn, limit int64) (resp *http1.Response, written int, err error) {
-	began := x.r.began
+	x.sentAt = x.r.began
 	if x.engine != nil {
 		// Start the clock only now, because the time that the client took to send the body is not the engine's work.
 		if x.r.ContentLength > 0 {
-			began = x.d.cfg.Now()
+			x.sentAt = x.d.cfg.Now()
 		}
-		x.engine.Work.Begin(began.UnixNano())
+		x.engine.Work.Begin(x.sentAt.UnixNano())
 	}
 	if written, err = w.Send(x.out); err == nil {
 		if len(w.Reader().Buffered()) == 0 { // Otherwise Send has already waited for the response, and must not extend the limit.
@@ -139,7 +139,7 @@ func (x *fastPath) awaitHead(w *upstream.BorrowedConn, limit int64) (resp *http1
 		resp, err = x.readHead(w)
 	}
 	if x.engine != nil {
-		x.engine.Work.End(began.UnixNano(), x.d.cfg.Now().UnixNano())
+		x.engine.Work.End(x.sentAt.UnixNano(), x.d.cfg.Now().UnixNano())
 	}
 	return resp, written, err
 }
@@ -182,6 +182,9 @@ func (x *fastPath) failed(w *upstream.BorrowedConn, err error, sent bool) bool {
 	}
 	if x.c.Over() {
 		return x.ended(&clientError{reason})
+	}
+	if x.row != nil && sent {
+		reason = w.AsClosed(reason, x.sentAt, stale && idempotent(x.r.Method))
 	}
 	return x.fallBackFrom(reason, stale)
 }

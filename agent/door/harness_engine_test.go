@@ -182,6 +182,12 @@ func (e *fakeEngine) on(h http.HandlerFunc) {
 	e.handle = h
 }
 
+func (e *fakeEngine) dialCount() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.dials
+}
+
 func (e *fakeEngine) requests() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -538,15 +538,75 @@ func TestPostIsNotSentTwice(t *testing.T) {
 		if n := owner.engine.requests() - before; n != 1 {
 			t.Errorf("the engine got the POST %d times, want once", n)
 		}
-		// An idempotent request is retried once.
-		before = owner.engine.requests()
-		if a = b.get(s.nodes[0], "/list"); a.code != "connection_lost" {
-			t.Errorf("GET on a dropped connection = %d %s, want connection_lost", a.status, a.code)
+	})
+}
+
+func TestRequestThatCrashesItsEngineReachesNoOther(t *testing.T) {
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
+		b := s.severalAt(at, owner, 1)[0]
+		defer b.closeConnections()
+		for _, nd := range s.nodes {
+			nd.engine.crashOn("/crash")
 		}
-		if n := owner.engine.requests() - before; n < 2 || n > 4 {
-			t.Errorf("a GET was tried %d times, want 2 to 4", n)
+
+		began, before := time.Now(), s.requests()
+		a := b.get(at, "/crash")
+		if got := s.requests() - before; a.code != "connection_lost" || got != 1 || time.Since(began) > 0 {
+			t.Errorf("GET = %d %s after %v and %d deliveries, want connection_lost at once after one", a.status, a.code, time.Since(began), got)
+		}
+
+		// The user's next request waits for the restart and moves as usual.
+		if a := b.ok(at, "/"); a.seen.Engine == owner.name {
+			t.Error("the session has stayed on the dead engine")
 		}
 	})
+}
+
+func TestRequestIsResentOnceAndOnlyIfItsConnectionMayHaveBeenIdle(t *testing.T) {
+	for name, c := range map[string]struct {
+		method, body string
+		isFresh      bool
+		breaksAfter  time.Duration
+		want         int // deliveries
+	}{
+		"GET":               {method: http.MethodGet, want: 2},
+		"PUT":               {method: http.MethodPut, body: "small", want: 2},
+		"POST":              {method: http.MethodPost, body: "small", want: 1},
+		"a new connection":  {method: http.MethodGet, isFresh: true, want: 1},
+		"a late close":      {method: http.MethodGet, breaksAfter: time.Second, want: 1},
+		"a close just soon": {method: http.MethodGet, breaksAfter: 900 * time.Millisecond, want: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEveryPath(t, func(s *testCluster, at, owner *node) {
+				b := s.severalAt(at, owner, 1)[0]
+				defer b.closeConnections()
+
+				// The second delivery must not take another idle connection.
+				owner.engine.on(func(http.ResponseWriter, *http.Request) { time.Sleep(time.Millisecond) })
+				var wait sync.WaitGroup
+				for range 3 {
+					each := &browser{s: s, cookies: maps.Clone(b.cookies), client: b.client}
+					wait.Go(func() { each.ok(at, "/") })
+				}
+				wait.Wait()
+				if c.isFresh {
+					owner.engine.stop()
+					owner.engine.start(t)
+					synctest.Wait()
+				}
+
+				owner.engine.on(func(w http.ResponseWriter, r *http.Request) { time.Sleep(c.breaksAfter); drop(w, r) })
+				before, dials := owner.engine.requests(), owner.engine.dialCount()
+				a, err := b.do(at, c.method, "/", c.body)
+				if got := owner.engine.requests() - before; err != nil || a.code != "connection_lost" || got != c.want {
+					t.Errorf("%d %s, %v after %d deliveries, want connection_lost after %d", a.status, a.code, err, got, c.want)
+				}
+				if got := owner.engine.dialCount() - dials; c.want == 2 && got != 1 {
+					t.Errorf("the door has opened %d connections, want one for the second delivery", got)
+				}
+			})
+		})
+	}
 }
 
 func TestUnsentPostMovesWithItsBody(t *testing.T) {

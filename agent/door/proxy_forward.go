@@ -51,7 +51,7 @@ func (x *exchange) prepare(b balancer.Binding) (session.Claim, *upstream.Request
 		Session: b.Session, Engine: b.Engine.Name(), Open: b.Open, Age: x.d.age(b.Issued), Document: x.document, User: x.user,
 		SignIn: x.req.sessionSignIn(), Trace: b.Trace,
 		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.MovedFrom, Left: b.Left,
-		Decided: b.Decided, From: x.d.cfg.Self, History: x.history, SeenHung: x.past.SeenHung,
+		Decided: b.Decided, From: x.d.cfg.Self, History: x.history, SeenHung: x.past.SeenHung, WasClosed: x.past.WasClosed,
 	}
 	if b.Open == session.OpenMove {
 		c.Moves = uint16(min(b.Moves, math.MaxUint16))
@@ -185,6 +185,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	}
 	conn := p.req.conn
 	q.Pin, q.Session = conn.pin(e.Pool), c.Session.Tag()
+	q.ReportsClose, q.Fresh = true, c.WasClosed
 	resp, err := roundTrip(ctx, e, q, p.body, d.cfg.Now)
 	if err != nil {
 		// BeginRequest refuses dead engines, so a refused connection here means that the engine has just died.
@@ -192,7 +193,10 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 		if !p.clientFailed() {
 			d.reportEngine(e.ID, err)
 		}
-		l.Fail(p.outcome(f), p.req.source(), f.Sent)
+		// After a stale connection, the next attempt must open the session as if it were the first.
+		l.Fail(p.outcome(f), p.req.source(), f.Sent && !f.Stale)
+
+		// An engine that had long been failing its probes did not die on this request.
 		if f.Refusal == session.RefusedLost {
 			return cmp.Or(d.leaveIfBroken(c, q, p.req.set, nil), f)
 		}
@@ -286,6 +290,7 @@ func refusalOf(resp *upstream.Response) *session.Failure {
 	f := session.Refuse(session.Refusal(code))
 	f.DeadFor, f.CircuitOpenFor = millis(resp.Header.Get(fieldDeadFor)), millis(resp.Header.Get(fieldShutFor))
 	f.Silent = resp.Header.Get(fieldSilent) != ""
+	f.Closed, f.Stale = resp.Header.Get(fieldClosed) != "", resp.Header.Get(fieldStale) != ""
 	f.Seat = readSeat(resp.Header.Get)
 	// If the owner says that the session has moved but names no valid engine, treat the session as ended.
 	if f.MovedTo = peer.EngineID(resp.Header.Get(fieldMovedTo)); f.Refusal == session.RefusedMoved && !f.MovedTo.Valid() {

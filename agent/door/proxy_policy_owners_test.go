@@ -2,6 +2,7 @@ package door
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -54,10 +55,14 @@ var ownerEvents = map[string]func(s *testCluster){
 
 // crashOn makes the engine exit when it receives a request for a path with the prefix.
 func (e *fakeEngine) crashOn(prefix string) {
-	e.on(failOn(prefix, func(w http.ResponseWriter, r *http.Request) {
-		e.set(func() { _ = e.listen.Close() })
+	e.on(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasPrefix(r.URL.Path, prefix) {
+			_ = json.NewEncoder(w).Encode(seen{Engine: e.name})
+			return
+		}
+		e.set(func() { _ = e.listen.Close(); e.server.SetKeepAlivesEnabled(false) })
 		drop(w, r)
-	}))
+	})
 }
 
 func ownerCases() (all []ownerCase) {

@@ -303,8 +303,10 @@ func (p *reply) refuse(f *session.Failure) {
 	if f.CircuitOpenFor > 0 {
 		h.Set(fieldShutFor, strconv.FormatInt(max(f.CircuitOpenFor.Milliseconds(), 1), 10))
 	}
-	if f.Silent {
-		h.Set(fieldSilent, "1")
+	for field, isSet := range map[string]bool{fieldSilent: f.Silent, fieldClosed: f.Closed, fieldStale: f.Stale} {
+		if isSet {
+			h.Set(field, "1")
+		}
 	}
 	writeSeat(h, f.Seat)
 	if f.MovedTo != "" {

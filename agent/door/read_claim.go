@@ -44,6 +44,9 @@ func writeClaim(h http.Header, c session.Claim) {
 	if c.SeenHung {
 		set(fieldHung, "1")
 	}
+	if c.WasClosed {
+		set(fieldClosed, "1")
+	}
 	set(fieldSiblings, c.Siblings)
 	set(fieldUser, url.QueryEscape(c.User))
 	if c.SignIn.ID != 0 {
@@ -57,7 +60,7 @@ func writeClaim(h http.Header, c session.Claim) {
 
 // agentClaim holds the unparsed claim headers of another agent's request, and the node to relay it to.
 type agentClaim struct {
-	session, engine, open, trace, age, decided, client, door, movedFrom, left, moves, via, siblings, hung []byte
+	session, engine, open, trace, age, decided, client, door, movedFrom, left, moves, via, siblings, hung, closed []byte
 
 	document, user []byte // decoded
 	pass           session.SignIn
@@ -106,6 +109,8 @@ func (c *agentClaim) read(r *request) {
 			c.siblings = v
 		case http1.EqualFold(name, "hung"):
 			c.hung = v
+		case http1.EqualFold(name, "closed"):
+			c.closed = v
 		}
 	}
 }
@@ -135,7 +140,7 @@ func (c *agentClaim) decoded(r *request, v []byte) []byte {
 func (c *agentClaim) bound() (session.ID, bool) {
 	var id session.ID
 	// Opening, moving and relaying a session all need the slow path.
-	if c.err != nil || len(c.session) != 2*len(id) || len(c.open)+len(c.movedFrom)+len(c.via)+len(c.hung) > 0 {
+	if c.err != nil || len(c.session) != 2*len(id) || len(c.open)+len(c.movedFrom)+len(c.via)+len(c.hung)+len(c.closed) > 0 {
 		return id, false
 	}
 	_, err := hex.Decode(id[:], c.session)
@@ -147,7 +152,7 @@ func (c *agentClaim) claim(from peer.ID) (session.Claim, error) {
 	out := session.Claim{
 		Engine: string(c.engine), Open: session.OpenMode(c.open), Document: string(c.document), User: string(c.user), SignIn: c.pass,
 		Door: string(c.door), MovedFrom: string(c.movedFrom), Left: session.ParseMove(string(c.left)), From: from,
-		Siblings: string(c.siblings), Trace: session.TraceState(c.trace), SeenHung: len(c.hung) > 0,
+		Siblings: string(c.siblings), Trace: session.TraceState(c.trace), SeenHung: len(c.hung) > 0, WasClosed: len(c.closed) > 0,
 	}
 	switch out.Open {
 	case "", session.OpenNew, session.OpenMove, session.OpenKey:

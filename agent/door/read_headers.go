@@ -38,6 +38,8 @@ const (
 	fieldVia      = peers.HeaderVia     // the node to relay the request to; in a farewell, the stopping node
 	fieldDeadFor  = "X-Usher-Dead-For"  // milliseconds since the engine died
 	fieldHung     = "X-Usher-Hung"      // present if the engine is hung, or in a claim if another route has found it so
+	fieldClosed   = "X-Usher-Closed"    // present if the engine has closed the connection, or in a claim if it did so before
+	fieldStale    = "X-Usher-Stale"     // present if that connection may only have been idle
 	fieldSilent   = "X-Usher-Silent"    // present if no connection to the engine opens
 	fieldShutFor  = "X-Usher-Shut-For"  // milliseconds until the circuit breaker allows a probe
 	fieldSeat     = "X-Usher-Seat"      // with no_seat: what to tell the user, query-escaped

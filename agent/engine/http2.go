@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/textproto"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 
 	"golang.org/x/net/http2"
 
+	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/transport"
 )
@@ -41,6 +43,8 @@ type link struct {
 	cancel   context.CancelFunc // cancels the request in progress
 
 	cc *http.ClientConn // Only the serve goroutine changes it.
+
+	isBlameless atomic.Bool // the last request has failed, but not because the engine died on it
 
 	mu     sync.Mutex
 	busy   bool             // a request is in progress
@@ -66,6 +70,17 @@ func (e *Engine) overHTTP2(ctx context.Context) (net.Conn, error) {
 	ctx, l.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	go l.serve(ctx)
 	return l, nil
+}
+
+var errLinkLost = errors.New("the engine has declined the request, or its machine is silent")
+
+// Read implements net.Conn. It reports the end of the connection as such only if the engine may have died on a request.
+func (l *link) Read(p []byte) (int, error) {
+	n, err := l.Conn.Read(p)
+	if errors.Is(err, io.EOF) && l.isBlameless.Load() {
+		err = errLinkLost
+	}
+	return n, err
 }
 
 // Close implements net.Conn.
@@ -251,11 +266,16 @@ func (l *link) roundTrip(ctx context.Context, r *http.Request, body *replay) (*h
 			attempt.Body = body.open()
 		}
 		resp, err := l.cc.RoundTrip(attempt)
-		if err == nil || ctx.Err() != nil || resends == maxResends {
+		if err == nil || ctx.Err() != nil {
+			l.isBlameless.Store(false)
 			return resp, err
 		}
+
 		// The request is safe to resend if the connection stopped accepting requests before it was written.
-		if cameTooLate := !written.Load() && l.cc.Available() == 0; !cameTooLate && !unprocessed(err) {
+		cameTooLate := !written.Load() && l.cc.Available() == 0
+		mayResend := cameTooLate || unprocessed(err)
+		l.isBlameless.Store(mayResend || os.IsTimeout(err) || egress.Unreachable(err))
+		if !mayResend || resends == maxResends {
 			return nil, err
 		}
 		_, _ = attempt.Body.Close(), l.cc.Close()

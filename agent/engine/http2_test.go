@@ -3,6 +3,7 @@ package engine
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -287,8 +288,13 @@ func TestOnlyUnprocessedHTTP2RequestsAreResent(t *testing.T) {
 				began := time.Now()
 				_, _ = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: a\r\n"+body)
 				var got []byte
-				if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
+				resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+				if err == nil {
 					got, _ = io.ReadAll(resp.Body)
+				}
+				// The door repeats a declined request, but not one whose connection simply ends.
+				if errors.Is(err, errLinkLost) != (name == "always refused") {
+					t.Errorf("%s, %q: the error is %v, want errLinkLost only if the engine has always refused", name, body, err)
 				}
 				if string(got) != c.want || seen.Load() != c.seen || time.Since(began) > 0 {
 					t.Errorf("%s, %q: got %q after %d attempts and %s, want %q after %d and no delay",

@@ -43,6 +43,10 @@ func (r *Record) next(f *Facts) *Step {
 		return r.awaitAnyEngine(f)
 	}
 
+	if f.Closed || r.WasClosed {
+		return r.spareOtherEngines(f)
+	}
+
 	if step := r.reachOwner(f); step != nil {
 		return step
 	}
@@ -63,6 +67,21 @@ func (r *Record) next(f *Facts) *Step {
 
 // mayResend reports whether the request can be sent once more (RFC 9110 9.2.2).
 func (f *Facts) mayResend() bool { return f.IsIntact && (!f.Sent || f.IsIdempotent) }
+
+// spareOtherEngines handles a request on which an engine may have died. It neither waits for a restart nor moves, because it could crash
+// every server that it reaches, with all their users' work.
+func (r *Record) spareOtherEngines(f *Facts) *Step {
+	// Engines close idle connections, as in a graceful restart. If that may be the reason, a new connection to the same engine shows it.
+	if f.Stale && !r.WasClosed && f.mayResend() {
+		r.WasClosed = true
+		return &Step{Do: Resend}
+	}
+
+	if f.ClientGone {
+		return &Step{Do: GiveUp, Verdict: &f.Failure}
+	}
+	return &Step{Do: GiveUp, Problem: cmp.Or(f.Final, page.ConnectionLost), Verdict: &f.Failure}
+}
 
 // reachOwner repeats a request whose owner is unreachable, but not lost. A silent owner holds each try until it returns or the hold ends.
 func (r *Record) reachOwner(f *Facts) *Step {
@@ -261,7 +280,7 @@ func (r *Record) meaningOf(f *Facts) (Action, *page.Problem) {
 		return MoveSession, page.HomeUnavailable
 	case session.RefusedNoSeat: // The whole cluster shares the seats, so another engine would refuse too.
 		return GiveUp, f.Seat.Problem()
-	case session.RefusedLost: // A connection on the way broke, which need not mean that the engine is dead, so try once more.
+	case session.RefusedLost: // A node or a network has failed on the way, or an older owner does not say what has. Try once more.
 		if r.isRepeated {
 			return GiveUp, page.ConnectionLost
 		}

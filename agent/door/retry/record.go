@@ -5,6 +5,8 @@
 //
 //	reach the owner again -> wait for the document's home -> another route or a wait -> another engine -> wait for any engine
 //
+// A request on which an engine may have died gets none of them.
+//
 // A route is a node that forwards to an engine. Only a shared engine has several. A spare is a route that the request has not tried, on a
 // node that seems reachable. The last route is a last resort: the one that most recently reported the engine as working, even if its node
 // seems to have failed. The door's DESIGN.md lists all waits with their limits.
@@ -38,9 +40,10 @@ type Search struct {
 
 // Visit is the part of a Record about the current engine. The door sets Tried and Spare when it takes a route.
 type Visit struct {
-	Tried    []peer.ID     // the nodes of the routes
-	Spare    *routes.Route // what the current route could fall back on when it was taken; may be nil
-	SeenHung bool          // a route has found the engine hung
+	Tried     []peer.ID     // the nodes of the routes
+	Spare     *routes.Route // what the current route could fall back on when it was taken; may be nil
+	WasClosed bool          // the engine has closed a connection on the request
+	SeenHung  bool          // a route has found the engine hung
 
 	owner     ownerTries
 	homeSince time.Time // since when it has waited for the document's home; zero if it does not

@@ -118,6 +118,7 @@ type Claim struct {
 	Decided   Stamp       // when the door chose the engine; 0 if it was not chosen for this request
 	Siblings  string      // IDs of the browser's other sessions, separated by spaces
 	SeenHung  bool        // another route has found the engine hung
+	WasClosed bool        // the engine has closed a connection on this request, and may be about to close the other idle ones
 	From      peer.ID     // the agent that sent the claim; not transmitted
 	Need      Need        // derived from the request; not transmitted
 	PlainGET  bool        // the request is a plain GET; not transmitted

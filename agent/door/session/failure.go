@@ -119,6 +119,8 @@ type Failure struct {
 	DeadFor        time.Duration // with RefusedDead: how long the engine has been dead
 	CircuitOpenFor time.Duration // with RefusedBusy: how long the circuit breaker stays open; 0 if it is closed
 	Silent         bool          // with RefusedBusy: no connection to a shared engine opens, but it is not dead yet
+	Closed         bool          // with RefusedLost: the engine itself ended the connection, so it may have died on the request
+	Stale          bool          // with Closed: see upstream.ClosedError
 	Seat           *NoSeat       // with RefusedNoSeat: what to tell the user; may be nil
 	MovedTo        peer.EngineID // with RefusedMoved
 	Sent           bool          // an engine may have seen the request
@@ -154,6 +156,7 @@ func Diagnose(ctx context.Context, err error) *Failure {
 		limit   *upstream.TimeoutError
 		bad     *upstream.BadAnswerError
 		body    *upstream.BodyError
+		closed  *upstream.ClosedError
 	)
 	switch {
 	case errors.Is(err, upstream.ErrCut) && !errors.As(err, &notSent): // the connection was aborted after the request was sent
@@ -170,6 +173,8 @@ func Diagnose(ctx context.Context, err error) *Failure {
 		return &Failure{Final: page.BadResponse, Sent: true, Err: err}
 	case errors.Is(err, upstream.ErrBadField):
 		return &Failure{Final: page.BadRequest, Err: err}
+	case errors.As(err, &closed):
+		return &Failure{Refusal: RefusedLost, Closed: true, Stale: closed.Stale, Sent: true, Err: err}
 	}
 	return &Failure{Refusal: RefusedLost, Sent: true, Err: err}
 }
@@ -185,13 +190,13 @@ func (f *Failure) ForOwner() *Failure {
 	return f
 }
 
-// Outcome classifies a failure for the circuit breaker. It returns Unclear for failures that the client may have caused, and for
-// refused connections and silence, which the health check handles.
+// Outcome classifies a failure for the circuit breaker. It returns Unclear for failures that the client may have caused, for
+// refused connections and silence, which the health check handles, and for stale connections, after which the next attempt counts.
 func (f *Failure) Outcome() circuit.Outcome {
 	var limit *upstream.TimeoutError
 	late := errors.As(f.Err, &limit)
 	switch {
-	case f.ClientGone, f.Silent, errors.Is(f.Err, upstream.ErrEnded):
+	case f.ClientGone, f.Silent, f.Stale, errors.Is(f.Err, upstream.ErrEnded):
 	case f.Refusal == RefusedLost:
 		return circuit.Lost
 		// Only waits for the connection and for the response headers count. A slow upload may be the client's fault.

@@ -145,6 +145,12 @@ func (w *BorrowedConn) Drop() {
 	w.c.close()
 }
 
+// AsClosed converts a reason from Failed as Request.ReportsClose does. mayResend means that the failure was stale, and the request is
+// idempotent.
+func (w *BorrowedConn) AsClosed(reason error, sentAt time.Time, mayResend bool) error {
+	return w.c.asClosed(reason, sentAt, mayResend)
+}
+
 // Failed drops the connection after an exchange that produced no response headers, and converts err to one of RoundTrip's errors.
 // stale means that the connection appears to have died while idle, so the request may be retried if it was not sent or is
 // idempotent.

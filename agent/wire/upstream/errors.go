@@ -3,7 +3,9 @@ package upstream
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"time"
 )
 
 // Errors that are told apart with errors.Is.
@@ -34,6 +36,32 @@ func (e *NotSentError) Error() string { return "request not sent: " + e.Err.Erro
 
 // Unwrap returns the cause.
 func (e *NotSentError) Unwrap() error { return e.Err }
+
+// ClosedError means that the destination itself closed or reset the connection instead of responding, so it may have died on the request.
+type ClosedError struct {
+	Err error
+	// Stale means that the destination may only have closed an idle connection, and that the request is idempotent.
+	Stale bool
+}
+
+func (e *ClosedError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the cause.
+func (e *ClosedError) Unwrap() error { return e.Err }
+
+// staleWithin is how soon after a request the close of an idle connection arrives. A later one shows that the request was being served.
+const staleWithin = time.Second
+
+// asClosed returns a ClosedError if the destination has ended an exchange on c with err, and otherwise err. mayResend means that the
+// request is idempotent, and that no byte of a response has arrived.
+func (c *conn) asClosed(err error, sentAt time.Time, mayResend bool) error {
+	_, isClients := errors.AsType[*BodyError](err)
+	isClosed := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || isReset(err)
+	if !isClosed || isClients {
+		return err
+	}
+	return &ClosedError{Err: err, Stale: mayResend && c.reused && c.pool.cfg.Now().Sub(sentAt) < staleWithin}
+}
 
 // Phase is a part of an exchange that has a time limit of its own.
 type Phase string

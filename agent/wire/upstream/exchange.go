@@ -33,7 +33,7 @@ type exchange struct {
 // errors.Is, ErrBadField, ErrNoAnswer, ErrCut, ErrEnded, the context's cause and socket errors.
 //
 // If a pooled connection turns out to have died while idle, the request is retried once on a new one. That requires that none of
-// its body has been read, and that it is idempotent or the engine cannot have acted on it.
+// its body has been read, and that it is idempotent or the engine cannot have acted on it. See also Request.ReportsClose.
 func (p *Pool) RoundTrip(ctx context.Context, r *Request) (*Response, error) {
 	if err := r.check(); err != nil {
 		return nil, err
@@ -41,7 +41,7 @@ func (p *Pool) RoundTrip(ctx context.Context, r *Request) (*Response, error) {
 	if !r.Background {
 		p.silence.await(p.cfg.Now)
 	}
-	resp, again, err := p.attempt(ctx, r, false)
+	resp, again, err := p.attempt(ctx, r, r.Fresh)
 	if again {
 		p.cfg.Metrics.countRetry()
 		resp, _, err = p.attempt(ctx, r, true)
@@ -86,12 +86,20 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 	if r.hasBody() {
 		x.send = startSender(c, r)
 	}
-	if err := x.readResponse(); err != nil {
-		answered := c.answered()
-		x.finish(false)
-		return nil, !answered && x.stale(err), x.explain(err, PhaseHead)
+	sentAt := p.cfg.Now()
+	if err = x.readResponse(); err == nil {
+		return &x.resp, false, nil
 	}
-	return &x.resp, false, nil
+
+	answered := c.answered()
+	x.finish(false)
+	again = !answered && x.stale(err)
+	err = x.explain(err, PhaseHead)
+	if r.ReportsClose {
+		err = c.asClosed(err, sentAt, !answered && r.idempotent())
+	}
+	_, isClosed := errors.AsType[*ClosedError](err)
+	return nil, again && !isClosed, err
 }
 
 // ours reports whether this side caused err, by a cancellation, timeout or abort.

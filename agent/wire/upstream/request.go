@@ -24,6 +24,10 @@ type Request struct {
 	Content []byte
 	// Once marks the request as not idempotent, whatever its method.
 	Once bool
+	// ReportsClose makes RoundTrip return a *ClosedError instead of resending a request that the destination may have died on.
+	ReportsClose bool
+	// Fresh means that the request takes no idle connection.
+	Fresh bool
 	// Background means that no user is waiting for the response, so the wait does not count toward Silence.
 	Background bool
 	// Probe marks a test of whether a destination is reachable. It avoids the trunk and skips Config.MaxDials, so that neither a

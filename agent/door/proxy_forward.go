@@ -193,8 +193,8 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 		if !p.clientFailed() {
 			d.reportEngine(e.ID, err)
 		}
-		// After a stale connection, the next attempt must open the session as if it were the first.
-		l.Fail(p.outcome(f), p.req.source(), f.Sent && !f.Stale)
+		// If another attempt follows, it must open the session as if it were the first.
+		l.Fail(p.outcome(f), p.req.source(), f.Sent && !f.Stale && !f.Unread)
 
 		// An engine that had long been failing its probes did not die on this request.
 		if f.Refusal == session.RefusedLost {
@@ -290,7 +290,7 @@ func refusalOf(resp *upstream.Response) *session.Failure {
 	f := session.Refuse(session.Refusal(code))
 	f.DeadFor, f.CircuitOpenFor = millis(resp.Header.Get(fieldDeadFor)), millis(resp.Header.Get(fieldShutFor))
 	f.Silent = resp.Header.Get(fieldSilent) != ""
-	f.Closed, f.Stale = resp.Header.Get(fieldClosed) != "", resp.Header.Get(fieldStale) != ""
+	f.Closed, f.Stale, f.Unread = resp.Header.Get(fieldClosed) != "", resp.Header.Get(fieldStale) != "", resp.Header.Get(fieldUnread) != ""
 	f.Seat = readSeat(resp.Header.Get)
 	// If the owner says that the session has moved but names no valid engine, treat the session as ended.
 	if f.MovedTo = peer.EngineID(resp.Header.Get(fieldMovedTo)); f.Refusal == session.RefusedMoved && !f.MovedTo.Valid() {

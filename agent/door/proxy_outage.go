@@ -76,6 +76,8 @@ func (d *Door) blameSilence(e *session.LocalEngine, f *session.Failure, method [
 		return &session.Failure{Final: page.ConnectionLost, Sent: true, Err: f.Err}
 	case (wasCut || notConnected) && health == peer.Dead:
 		return &session.Failure{Refusal: session.RefusedDead, DeadFor: d.cfg.Now().Sub(since), Sent: f.Sent, Err: f.Err}
+	case notConnected && upstream.WasReset(f.Err): // The engine has closed its listener just after the kernel accepted the connection.
+		f.Refusal = session.RefusedDead
 	case wasCut:
 		f.Refusal = session.RefusedLost
 	case notConnected && d.routes().Has(e.Name()) && !acceptsProbes:

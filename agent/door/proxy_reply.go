@@ -303,7 +303,7 @@ func (p *reply) refuse(f *session.Failure) {
 	if f.CircuitOpenFor > 0 {
 		h.Set(fieldShutFor, strconv.FormatInt(max(f.CircuitOpenFor.Milliseconds(), 1), 10))
 	}
-	for field, isSet := range map[string]bool{fieldSilent: f.Silent, fieldClosed: f.Closed, fieldStale: f.Stale} {
+	for field, isSet := range map[string]bool{fieldSilent: f.Silent, fieldClosed: f.Closed, fieldStale: f.Stale, fieldUnread: f.Unread} {
 		if isSet {
 			h.Set(field, "1")
 		}

@@ -139,7 +139,7 @@ func (x *exchange) facts(f *session.Failure) retry.Facts {
 	facts := retry.Facts{
 		Failure: *f, Began: x.sentAt, Now: x.d.cfg.Now(),
 		IsIdempotent: idempotent(x.req.Method), IsIntact: x.reply.status == 0 && x.body.replayable(), IsUpload: x.body.streamed(),
-		IsOpening: x.binding.Opening(), MayWait: x.mayWait(),
+		HasBody: x.body.length != 0, IsOpening: x.binding.Opening(), MayWait: x.mayWait(),
 		FailAfter: x.set.Place.FailAfter, Hold: x.set.hold(), DownSince: x.d.outages.of(x.set),
 		IsLocal: node == x.d.cfg.Self, IsDisputed: x.disputes(f.Refusal, node),
 		Routes: dir.SharedRoutes().All(x.binding.Engine), Spare: x.nextRoute(), IsBusyElsewhere: dir.SharedRoutes().IsBusyElsewhere(name, node),

@@ -40,6 +40,7 @@ const (
 	fieldHung     = "X-Usher-Hung"      // present if the engine is hung, or in a claim if another route has found it so
 	fieldClosed   = "X-Usher-Closed"    // present if the engine has closed the connection, or in a claim if it did so before
 	fieldStale    = "X-Usher-Stale"     // present if that connection may only have been idle
+	fieldUnread   = "X-Usher-Unread"    // present if the engine seems to have stopped before it read the request
 	fieldSilent   = "X-Usher-Silent"    // present if no connection to the engine opens
 	fieldShutFor  = "X-Usher-Shut-For"  // milliseconds until the circuit breaker allows a probe
 	fieldSeat     = "X-Usher-Seat"      // with no_seat: what to tell the user, query-escaped

@@ -68,13 +68,29 @@ func (r *Record) next(f *Facts) *Step {
 // mayResend reports whether the request can be sent once more (RFC 9110 9.2.2).
 func (f *Facts) mayResend() bool { return f.IsIntact && (!f.Sent || f.IsIdempotent) }
 
-// spareOtherEngines handles a request on which an engine may have died. It neither waits for a restart nor moves, because it could crash
-// every server that it reaches, with all their users' work.
+// spareOtherEngines handles a request on which an engine may have died. It never moves, because it could crash every server that it
+// reaches, with all their users' work. If the engine has read it, it does not wait for a restart either.
 func (r *Record) spareOtherEngines(f *Facts) *Step {
-	// Engines close idle connections, as in a graceful restart. If that may be the reason, a new connection to the same engine shows it.
-	if f.Stale && !r.WasClosed && f.mayResend() {
-		r.WasClosed = true
+	isFirst := !r.WasClosed
+	r.WasClosed = true
+
+	// An engine can die on the headers of a request whose body it has not read. After a wait, a request gets only one delivery.
+	if f.Closed {
+		r.isUnread = f.Unread && !f.HasBody && (isFirst || r.isUnread) && r.waitUntil.IsZero()
+	}
+
+	// Engines close idle connections. If that may be the reason, a new connection to the same engine shows it.
+	if isFirst && f.Stale && f.mayResend() {
 		return &Step{Do: Resend}
+	}
+
+	// An engine that stops gracefully drops the requests that it has not read yet. They wait for its restart, but stay with it.
+	hasStopped := f.Closed || f.Refusal == session.RefusedDead
+	if r.isUnread && hasStopped && f.mayResend() && f.MayWait {
+		r.waitUntil = cmp.Or(r.waitUntil, f.endOfWait())
+		if f.Now.Before(r.waitUntil) {
+			return &Step{Do: Resend, Pause: enginePause}
+		}
 	}
 
 	if f.ClientGone {

@@ -123,3 +123,35 @@ func TestEveryRequestEndsAndNoneThatMayHaveActedIsSentAgain(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnUnreadRequestWaitsForItsClosedEngineAndNoneMoves(t *testing.T) {
+	closed := func(stale, unread bool) session.Failure {
+		return session.Failure{Refusal: session.RefusedLost, Sent: true, Closed: true, Stale: stale, Unread: unread}
+	}
+	dead := session.Failure{Refusal: session.RefusedDead, DeadFor: time.Hour}
+	for name, c := range map[string]struct {
+		failures []session.Failure // the last one repeats
+		hasBody  bool
+		attempts int
+	}{
+		"read on a new connection":         {failures: []session.Failure{closed(false, false)}, attempts: 1},
+		"read on a reused one":             {failures: []session.Failure{closed(true, false), dead}, attempts: 2},
+		"read, and then unread":            {failures: []session.Failure{closed(true, false), closed(false, true), dead}, attempts: 2},
+		"unread":                           {failures: []session.Failure{closed(false, true), dead}, attempts: 22},
+		"unread twice at once":             {failures: []session.Failure{closed(true, true), closed(false, true), dead}, attempts: 23},
+		"unread again after the restart":   {failures: []session.Failure{closed(false, true), dead, closed(false, true)}, attempts: 3},
+		"unread, but perhaps only in part": {failures: []session.Failure{closed(false, true), dead}, hasBody: true, attempts: 1},
+		"unread, and the node is lost":     {failures: []session.Failure{closed(false, true), {Refusal: session.RefusedGone}}, attempts: 2},
+	} {
+		past, step, now, attempts := Record{}, Step{Do: Resend}, start, 0
+		for ; step.Do == Resend; attempts++ {
+			now = now.Add(step.Pause)
+			f := factsOf(c.failures[min(attempts, len(c.failures)-1)])
+			f.Now, f.MayWait, f.HasBody = now, true, c.hasBody
+			past, step = Next(past, f)
+		}
+		if step.Do != GiveUp || step.Problem != page.ConnectionLost || attempts != c.attempts {
+			t.Errorf("%s: %+v after %d attempts, want connection_lost after %d", name, step, attempts, c.attempts)
+		}
+	}
+}

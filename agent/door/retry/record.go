@@ -46,6 +46,7 @@ type Visit struct {
 	SeenHung  bool          // a route has found the engine hung
 
 	owner     ownerTries
+	isUnread  bool      // the engine seems to have stopped before it read the request
 	homeSince time.Time // since when it has waited for the document's home; zero if it does not
 	waitUntil time.Time // the end of its wait for the engine on the current route; zero if it does not wait
 
@@ -73,6 +74,7 @@ type Facts struct {
 	// The request.
 	IsIdempotent bool
 	IsIntact     bool // no part of a response has been sent, and no part of a streamed body has been consumed
+	HasBody      bool
 	IsUpload     bool // the body is streamed
 	IsOpening    bool // the session is not open yet, so moving it loses no work
 	MayWait      bool // the door has memory for a wait, and is not shutting down

@@ -120,7 +120,7 @@ type Failure struct {
 	CircuitOpenFor time.Duration // with RefusedBusy: how long the circuit breaker stays open; 0 if it is closed
 	Silent         bool          // with RefusedBusy: no connection to a shared engine opens, but it is not dead yet
 	Closed         bool          // with RefusedLost: the engine itself ended the connection, so it may have died on the request
-	Stale          bool          // with Closed: see upstream.ClosedError
+	Stale, Unread  bool          // with Closed: see upstream.ClosedError
 	Seat           *NoSeat       // with RefusedNoSeat: what to tell the user; may be nil
 	MovedTo        peer.EngineID // with RefusedMoved
 	Sent           bool          // an engine may have seen the request
@@ -174,7 +174,7 @@ func Diagnose(ctx context.Context, err error) *Failure {
 	case errors.Is(err, upstream.ErrBadField):
 		return &Failure{Final: page.BadRequest, Err: err}
 	case errors.As(err, &closed):
-		return &Failure{Refusal: RefusedLost, Closed: true, Stale: closed.Stale, Sent: true, Err: err}
+		return &Failure{Refusal: RefusedLost, Closed: true, Stale: closed.Stale, Unread: closed.Unread, Sent: true, Err: err}
 	}
 	return &Failure{Refusal: RefusedLost, Sent: true, Err: err}
 }
@@ -196,7 +196,7 @@ func (f *Failure) Outcome() circuit.Outcome {
 	var limit *upstream.TimeoutError
 	late := errors.As(f.Err, &limit)
 	switch {
-	case f.ClientGone, f.Silent, f.Stale, errors.Is(f.Err, upstream.ErrEnded):
+	case f.ClientGone, f.Silent, f.Stale, f.Unread, errors.Is(f.Err, upstream.ErrEnded):
 	case f.Refusal == RefusedLost:
 		return circuit.Lost
 		// Only waits for the connection and for the response headers count. A slow upload may be the client's fault.

@@ -158,6 +158,7 @@ func (w *BorrowedConn) Failed(ctx context.Context, err error, sent bool) (reason
 	wasCut, answered := w.c.response.Load() == cut, len(w.reader.Buffered()) > 0
 	p := w.c.pool
 	w.silent(false)
+	w.c.noteUnread()
 	w.Drop()
 	var bad *http1.Error
 	switch {

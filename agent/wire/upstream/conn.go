@@ -26,10 +26,11 @@ type conn struct {
 	shared *trunk.Stream // the underlying trunk stream, if any
 	trunk  *trunk.Trunk  // the trunk of that stream
 
-	br       *bufio.Reader // only during an exchange
-	reused   bool          // may have died while idle: it has served an earlier exchange, or is a trunk stream
-	busy     atomic.Bool   // an exchange is in progress
-	response atomic.Int32  // state of the current response: awaited, awaitedMovable, begun or cut
+	br        *bufio.Reader // only during an exchange
+	reused    bool          // may have died while idle: it has served an earlier exchange, or is a trunk stream
+	wasUnread bool          // see noteUnread
+	busy      atomic.Bool   // an exchange is in progress
+	response  atomic.Int32  // state of the current response: awaited, awaitedMovable, begun or cut
 
 	// hold is the exchange's Request.Hold: how long it keeps waiting for a silent destination.
 	hold atomic.Int64

@@ -1,11 +1,14 @@
 package upstream
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"time"
+
+	"github.com/ushercluster/usher/transport"
 )
 
 // Errors that are told apart with errors.Is.
@@ -42,6 +45,9 @@ type ClosedError struct {
 	Err error
 	// Stale means that the destination may only have closed an idle connection, and that the request is idempotent.
 	Stale bool
+	// Unread means that the destination seems to have stopped before it read an idempotent request: it has reset the connection, or closed
+	// it without acknowledging the request. A crash on Windows looks the same.
+	Unread bool
 }
 
 func (e *ClosedError) Error() string { return e.Err.Error() }
@@ -56,11 +62,30 @@ const staleWithin = time.Second
 // request is idempotent, and that no byte of a response has arrived.
 func (c *conn) asClosed(err error, sentAt time.Time, mayResend bool) error {
 	_, isClients := errors.AsType[*BodyError](err)
-	isClosed := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || isReset(err)
+	isClosed := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || WasReset(err)
 	if !isClosed || isClients {
 		return err
 	}
-	return &ClosedError{Err: err, Stale: mayResend && c.reused && c.pool.cfg.Now().Sub(sentAt) < staleWithin}
+
+	isEarly := mayResend && c.pool.cfg.Now().Sub(sentAt) < staleWithin
+	// A destination that resets a new connection, but still listens, has not stopped.
+	isUnread := isEarly && c.wasUnread && (c.reused || c.pool.isRefusing())
+	return &ClosedError{Err: err, Stale: isEarly && c.reused, Unread: isUnread}
+}
+
+// noteUnread records what the kernel knows about a failed exchange. It must be called before c is closed.
+func (c *conn) noteUnread() {
+	acks := transport.SocketOf(c.nc).Watch()
+	c.wasUnread = acks.IsKnown && (!acks.IsOpen || acks.IsAwaited)
+}
+
+// isRefusing reports whether the destination refuses a new connection.
+func (p *Pool) isRefusing() bool {
+	c, err := p.dial(context.Background())
+	if err == nil {
+		c.close()
+	}
+	return Refused(err) || WasReset(err)
 }
 
 // Phase is a part of an exchange that has a time limit of its own.

@@ -92,6 +92,7 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 	}
 
 	answered := c.answered()
+	c.noteUnread()
 	x.finish(false)
 	again = !answered && x.stale(err)
 	err = x.explain(err, PhaseHead)

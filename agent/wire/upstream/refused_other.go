@@ -10,6 +10,7 @@ import (
 // Refused reports whether err is "connection refused", which distinguishes a dead engine from a busy one.
 func Refused(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }
 
-func isReset(err error) bool {
+// WasReset reports whether the other end has reset a connection.
+func WasReset(err error) bool {
 	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }

@@ -89,6 +89,7 @@ const (
 	LevelLeavers = 16 // rights end with their user, app or console sign-in; users can be disabled; closing a session is audited
 
 	LevelInterruptions = 16 // direct programs and apps wait for a node that has their unpublished work
+	LevelReadOnlyApps  = 16 // a deployment makes the folder of an app without the key data read-only
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

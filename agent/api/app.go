@@ -10,6 +10,9 @@ import (
 // AppsLibrary is the library whose top-level folders are the apps.
 const AppsLibrary = "apps"
 
+// KeptOutputs is the folder in AppsLibrary that has a folder for each removed app whose script's history was kept.
+const KeptOutputs = ".kept-output/"
+
 // App is a folder of the library of apps, and its state on the engines that run it.
 type App struct {
 	Meta
@@ -95,6 +98,7 @@ type AppNode struct {
 type AppVersion struct {
 	Version   string    `json:"version"`
 	Outdated  bool      `json:"outdated,omitempty"` // these processes get no new users
+	Alone     bool      `json:"alone,omitempty"`    // the process must stop before the next one starts, which ends its pages
 	Processes int       `json:"processes"`
 	Users     int       `json:"users"`
 	Started   time.Time `json:"started"` // of the oldest of them
@@ -123,6 +127,14 @@ const (
 	TrialSkipped  = "skipped"
 )
 
+// What becomes of the files that an app writes beside its code. See Trial.Folder.
+const (
+	FolderReadOnly = "read-only" // writing fails
+	FolderData     = "data"      // they are kept, because the app has data: true
+	FolderScratch  = "scratch"   // they are discarded, because it has data: false
+	FolderSetAside = "set-aside" // the app loses them when it stops, and the node keeps them for a week
+)
+
 // TrialSpec is the body of POST /v1/apps/{app}/trial. Without an ID, it starts nothing, and the state is TrialFailed or TrialReady
 // on the nodes that already know the result.
 type TrialSpec struct {
@@ -139,6 +151,7 @@ type Trial struct {
 	Output  []string `json:"output,omitempty"` // the last lines of the build and the process, unless it is ready without a warning
 
 	Warning string `json:"warning,omitempty"` // the app is ready, but the check of a session has failed or has no result
+	Folder  string `json:"folder,omitempty"`  // if the app is ready and runs a program: read-only, data, scratch or set-aside
 
 	OlderPages   int `json:"older_pages,omitempty"`   // if the app is ready: the open pages that remain on outdated processes
 	OlderClients int `json:"older_clients,omitempty"` // likewise, the programs that an open event stream keeps there for a while

@@ -83,3 +83,11 @@ func param(key, value string) Option {
 		}
 	}
 }
+
+// Before limits an app's log to the lines that were printed before a time, unless that is zero.
+func Before(t time.Time) Option {
+	if t.IsZero() {
+		return param("before", "")
+	}
+	return param("before", t.Format(time.RFC3339Nano))
+}

@@ -133,6 +133,36 @@ func TestHistoryOfAnIncrementalScriptEndsOnlyWithConsent(t *testing.T) {
 	})
 }
 
+func TestHistoryOutlastsARemovalThatKeepsDataButNoOther(t *testing.T) {
+	withRefreshCluster(t, func(t *testing.T, s *refreshCluster) {
+		ctx := t.Context()
+		s.options = incremental
+		remove := func(keepData bool) {
+			s.rest()
+			s.succeeds(s.sales.RemoveApp(ctx, "sales", api.AppRemoval{KeepData: keepData}, nil))
+			_, err := s.sales.App(ctx, "sales")
+			s.equal("showing the removed app", problemCode(err), api.CodeNotFound)
+		}
+
+		s.deploy(s.sales, "sales", s.filesOf("one", "24h"))
+		remove(true)
+		s.deploy(s.sales, "sales", s.filesOf("two", "24h"))
+		s.equal("the history", s.codes(), "[one two]")
+
+		// An app without the script leaves the history alone.
+		remove(true)
+		s.deploy(s.sales, "sales", "main=plain")
+		remove(true)
+		s.deploy(s.sales, "sales", s.filesOf("three", "24h"))
+		s.equal("the history after another app", s.codes(), "[one two three]")
+
+		remove(true)
+		remove(false)
+		s.deploy(s.sales, "sales", s.filesOf("four", "24h"))
+		s.equal("the history after a removal of the data", s.codes(), "[four]")
+	})
+}
+
 func TestRunInProgressUndoesNeitherAFreshStartNorARestore(t *testing.T) {
 	withRefreshCluster(t, func(t *testing.T, s *refreshCluster) {
 		ctx := api.DiscardingOutput(t.Context())

@@ -143,13 +143,13 @@ func (s *authorCluster) deploy(c *api.Client, app, files string) uint64 {
 	return done.At
 }
 
-// folder returns an app's files on n2 in the form that upload takes.
+// folder returns an app's files on n2 in the form that upload takes, without the one that each deployment adds.
 func (s *authorCluster) folder(app string) string {
 	time.Sleep(5 * time.Second)
 	var all []string
 	dir := os.DirFS(filepath.Join(s.Node(2).Config.Library.Dir, "apps", app))
 	fs.WalkDir(dir, ".", func(path string, _ fs.DirEntry, _ error) error {
-		if b, err := fs.ReadFile(dir, path); err == nil {
+		if b, err := fs.ReadFile(dir, path); err == nil && path != ".app-read-only" {
 			all = append(all, path+"="+string(b))
 		}
 		return nil

@@ -535,3 +535,16 @@ func TestFormComplainsAboutItsCookieOnlyIfOneWasLost(t *testing.T) {
 		}
 	})
 }
+
+func TestPasswordFormThatHasWaitedForHoursTakesTheRightPasswordAtOnce(t *testing.T) {
+	passwordBubble(t, func(s *signInCluster, _ *fakeAccounts) {
+		b := s.browser()
+		defer b.closeConnections()
+		form := s.formAt(b, s.nodes[0], "/doc/sales")
+
+		time.Sleep(2 * time.Hour)
+		if a := b.send(s.nodes[1], form, "ada", "ada's secret"); a.header.Get("Refresh") != "0; url="+signInURL+"/doc/sales" {
+			t.Errorf("the right password = %d %v, want a refresh to the requested page", a.status, a.header)
+		}
+	})
+}

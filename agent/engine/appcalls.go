@@ -114,6 +114,7 @@ type Trial struct {
 	Detail  string   `json:"detail,omitempty"`
 	Output  []string `json:"output,omitempty"`
 	Warning string   `json:"warning,omitempty"`
+	Folder  string   `json:"folder,omitempty"`
 	Written []string `json:"written,omitempty"`
 
 	OlderPages int `json:"older_pages,omitempty"`

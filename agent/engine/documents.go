@@ -157,9 +157,15 @@ func (e *Engine) getLong(ctx context.Context, call string) (response, error) {
 
 var terminalCodes = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]`)
 
-// Log returns the last lines of a document's output, without color codes. ctx must have a deadline.
-func (e *Engine) Log(ctx context.Context, document string, lines int) ([]LogLine, error) {
-	resp, err := e.getLong(ctx, "log?"+url.Values{"document": {document}, "lines": {strconv.Itoa(lines)}}.Encode())
+// Log returns the last lines of a document's output, without color codes. Unless before is zero, they precede that time. ctx must have
+// a deadline.
+func (e *Engine) Log(ctx context.Context, document string, lines int, before time.Time) ([]LogLine, error) {
+	query := url.Values{"document": {document}, "lines": {strconv.Itoa(lines)}}
+	if !before.IsZero() {
+		query.Set("before", before.Format(time.RFC3339Nano))
+	}
+
+	resp, err := e.getLong(ctx, "log?"+query.Encode())
 	var l DocumentLog
 	if err == nil {
 		err = json.Unmarshal(resp.body, &l)

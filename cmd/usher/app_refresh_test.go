@@ -1,8 +1,12 @@
 package main
 
 import (
+	"fmt"
 	"net/http"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -49,11 +53,13 @@ func TestPutOfAnAppSparesTheOutputOfItsScript(t *testing.T) {
 		{"r.R": "run()", "usher-app.yaml": settings, fsm.OutputFile: "downloaded last week"},
 	} {
 		server.fill()
-		server.on("GET /v1/libraries/apps/files", api.List[api.File]{Items: []api.File{{Path: "sales/" + fsm.OutputFile}, {Path: "sales/old.R"}}})
+		server.on("GET /v1/libraries/apps/files", api.List[api.File]{Items: []api.File{
+			{Path: "sales/" + fsm.OutputFile}, {Path: "sales/.app-read-only"}, {Path: "sales/old.R"},
+		}})
 		server.on("POST /v1/libraries/apps/changes", api.PublishLine{Published: &api.Published{Files: 3}})
 
 		got := runCommand(t, f, server, "file", "put", writeFiles(t, t.TempDir(), local), "apps/sales", "--delete", "--yes")
-		wantParts(t, got, `"sales/old.R"`, `!"sales/`+fsm.OutputFile)
+		wantParts(t, got, `"sales/old.R"`, `!"sales/.app-`)
 	}
 }
 
@@ -83,14 +89,16 @@ func TestCommandsSayWhichDataOpenPagesHave(t *testing.T) {
 }
 
 func TestAppCommandsSayWhatAChangeLoses(t *testing.T) {
-	f, server := newFixture(t), newFakeAPI(t)
+	server := newFakeAPI(t)
 	files := writeFiles(t, t.TempDir(), map[string]string{
-		"pw": "x", "silent/app.R": "run()", "scratch/app.R": "run()", "scratch/usher-app.yaml": "data: false",
+		"pw": "x", "long": "four", "silent/app.R": "run()", "scratch/app.R": "run()", "scratch/usher-app.yaml": "data: false",
 	})
 	idle := api.App{Name: "sales", Document: "apps:sales", Deployments: []api.Deployment{{}}}
 	inUse := idle
 	inUse.Nodes = []api.AppNode{{Users: 2, Error: "the password is wrong"}}
 	inUse.Refresh = &api.AppRefresh{Newest: commandtest.Ago(time.Hour)}
+	alone := idle
+	alone.Nodes = []api.AppNode{{Users: 2, Running: []api.AppVersion{{Alone: true, Users: 2}}}}
 
 	const endPages = "usher session close for each session in usher session list --document apps:sales"
 	for _, tt := range []struct {
@@ -101,16 +109,53 @@ func TestAppCommandsSayWhatAChangeLoses(t *testing.T) {
 		{"secret set PASSWORD --app sales --file ./pw", inUse, []string{"they still get new data", endPages}},
 		{"secret set PASSWORD --app sales --file ./pw", idle, []string{"is set", "!open pages"}},
 		{"secret remove PASSWORD --app sales --yes", inUse, []string{"they get no new data", endPages}},
-		{"app remove sales --keep-data", inUse, []string{"usher file get apps/sales/.app-output.tar", "add --yes"}},
-		{"app remove sales --yes", inUse, []string{"usher file get apps/sales/.app-output.tar", "is removed"}},
-		{"app remove sales --yes", idle, []string{"is removed", "!usher file get"}},
+		{"secret set PASSWORD --app sales --file ./pw", alone, []string{"may end 2 open pages", "is set", "!keep the old value"}},
+		{"secret remove PASSWORD --app sales", alone, []string{"may end 2 open pages", "add --yes", "!DELETE"}},
+		{"secret set PASSWORD --app sales --file ./pw", idle, []string{"the app's log does not hide this value"}},
+		{"secret set PASSWORD --app sales --file ./long", idle, []string{"is set", "!does not hide"}},
+		{"file move apps/sales apps/shop --yes", idle, []string{"sales keeps its 1 secret", "--app shop"}},
+		{"app remove sales --keep-data", inUse, []string{"!deletes the output", "add --yes"}},
+		{"app remove sales --yes", inUse, []string{"deletes the output", "--keep-data keeps", "is removed"}},
+		{"app remove sales --yes", idle, []string{"is removed", "!deletes the output"}},
 		{"app show sales", inUse, []string{"the password is wrong"}},
-		{"app deploy ./silent --name sales", idle, []string{"has saved files beside its code", "has started"}},
+		{"app deploy ./silent --name sales", idle, []string{"has saved files beside its code", "has started", "folder is read-only"}},
 		{"app deploy ./scratch --name sales", idle, []string{"!has saved files", "has started"}},
 	} {
 		server.fill()
 		server.on("GET /v1/apps/sales", tt.app)
-		server.on("POST /v1/apps/sales/trial", trials(api.Trial{State: api.TrialReady, Written: []string{"/written"}}))
-		wantParts(t, runCommand(t, f, server, strings.Fields(strings.ReplaceAll(tt.line, "./", files+"/"))...), tt.parts...)
+		server.on("GET /v1/libraries/apps/files", api.List[api.File]{Items: []api.File{{Path: "sales/app.R"}}})
+		server.on("POST /v1/apps/sales/trial",
+			trials(api.Trial{State: api.TrialReady, Written: []string{"/written"}, Folder: api.FolderReadOnly}))
+		wantParts(t, runCommand(t, newFixture(t), server, strings.Fields(strings.ReplaceAll(tt.line, "./", files+"/"))...), tt.parts...)
+	}
+}
+
+func TestAppLogReadsFurtherBackInPages(t *testing.T) {
+	var all []api.DocumentLine
+	for i := range 2500 {
+		all = append(all, api.DocumentLine{Time: time.Unix(1e9, int64(i)).UTC(), Text: fmt.Sprintf("line %d.", i)})
+	}
+
+	f, server := newFixture(t), newFakeAPI(t)
+	server.fill()
+	server.answers["GET /v1/apps/sales/log"] = func(r *http.Request) answer {
+		end := len(all)
+		if before, err := time.Parse(time.RFC3339Nano, r.FormValue("before")); err == nil {
+			end = before.Nanosecond()
+		}
+		limit, _ := strconv.Atoi(r.FormValue("limit"))
+		return answer{status: http.StatusOK, body: api.List[api.DocumentLine]{Items: all[max(0, end-limit):end]}}
+	}
+
+	for lines, first := range map[int]int{1: 2499, 1000: 1500, 2001: 499, 9000: 0} {
+		var want []string
+		for _, line := range all[first:] {
+			want = append(want, line.Text)
+		}
+
+		transcript := runCommand(t, f, server, "app", "log", "sales", "--lines", strconv.Itoa(lines))
+		if got := regexp.MustCompile(`line \d+\.`).FindAllString(transcript, -1); !slices.Equal(got, want) {
+			t.Errorf("--lines %d prints %d lines, want those from %d on, in order", lines, len(got), first)
+		}
 	}
 }

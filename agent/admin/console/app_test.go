@@ -110,7 +110,7 @@ func TestZipUploadSaysWhatHappensToSavedFiles(t *testing.T) {
 		{"data: true", "", "They stay for a week in bi1: /written", false},
 		{"data: true", "&leaves_files=yes", "", true},
 		{"data: false", "", "", true},
-		{"title: Shop", "", "which it loses whenever it stops", true},
+		{"title: Shop", "", "for which it needs the key data", true},
 	} {
 		deployed := false
 		f := testCluster().with(fakeAPI{

@@ -31,7 +31,7 @@ func (v *request) checkSavedFiles(a api.App, upload fs.FS, form url.Values) (war
 
 	switch {
 	case fate == apps.WrittenLost && len(folders) > 0:
-		return v.T("The app has saved files beside its code, which it loses whenever it stops. To keep them, add data: true to usher-app.yaml."), nil
+		return v.T("The app has saved files beside its code, for which it needs the key data. To keep them, add data: true to usher-app.yaml."), nil
 	case fate == apps.WrittenLost: // An error has only cost the warning.
 		return "", nil
 	case len(folders) > 0:

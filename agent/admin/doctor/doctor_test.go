@@ -142,6 +142,7 @@ func cases() []struct {
 			f.Raft.Unreachable, f.Stalling = []string{"n2", "n3"}, []string{"n2", "n3"}
 		}},
 		{"missing time zone", func(f *Facts) { f.MissingZones = []string{"US/Eastern"} }},
+		{"crashes go to a socket", func(f *Facts) { f.CrashesShowSecrets = true }},
 		{"this agent stalls", func(f *Facts) {
 			f.Stalling, f.SelfStalls = []string{"n1"}, true
 			f.Disk.Err, f.Sync.Median = context.DeadlineExceeded, time.Second

@@ -44,6 +44,8 @@ type Facts struct {
 
 	MissingZones []string // time zones that tasks give to this node's programs, and that the machine lacks
 
+	CrashesShowSecrets bool // the cluster has secrets, and the kernel hands crashes to a socket
+
 	WithoutBackup []string // names of the libraries that no node backs up
 
 	License *License // nil if no license is applied or required

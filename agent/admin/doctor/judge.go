@@ -54,7 +54,7 @@ func Judge(f Facts) []api.Line {
 	var out []api.Line
 	for _, part := range []func(Facts) []api.Line{
 		directory, certificates, servedCertificates, ports, address, names,
-		disk, syncTime, files, memory, zones,
+		disk, syncTime, files, memory, zones, crashes,
 		stalls, connections, clock, quorum, sites, sameState, versions, engines, edges, libraries, backups, users, licenseLines,
 	} {
 		out = append(out, part(f)...)

@@ -23,6 +23,14 @@ func zones(f Facts) []api.Line {
 		strings.Join(f.MissingZones, ", ")).As(api.VerdictWarning, hint.MissingZone))
 }
 
+func crashes(f Facts) []api.Line {
+	if !f.CrashesShowSecrets {
+		return nil
+	}
+	return one(ok("core dumps", "kernel.core_pattern names a socket, so LimitCORE=1 does not keep the secrets of a crashed app out of the journal").
+		As(api.VerdictWarning, "set kernel.core_pattern to a file name or a pipe; see docs/reference/apps.md#secrets"))
+}
+
 func disk(f Facts) []api.Line {
 	const check = "disk space"
 	d := f.Disk

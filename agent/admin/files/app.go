@@ -114,7 +114,13 @@ func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
 		return nil, err
 	}
 
+	added, err := h.additions(c, f, want)
+	if err != nil {
+		return nil, err
+	}
+
 	c.Caution(h.replacementCautions(c, f, want)...)
+	want = append(want, added...)
 	return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, want, report) }, c.AskFirst()
 }
 
@@ -223,7 +229,9 @@ func (f appFolder) changesTo(want []fsm.FileChange) (out []fsm.FileChange) {
 			continue
 		}
 		wanted[w.Path] = true
-		if is, there := f.view.File(f.library.ID(), w.Path).Present(); !there || is.Content != w.Content || is.Executable != w.Executable {
+		is, there := f.view.File(f.library.ID(), w.Path).Present()
+		isSame := there && is.Content == w.Content && is.Executable == w.Executable
+		if w.Deleted && there || !w.Deleted && !isSame {
 			out = append(out, w)
 		}
 	}

@@ -71,11 +71,12 @@ func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
 	}
 	remove, err := h.removeFiles(c, f, in)
 	grants := grantsOfApp(f.view, f.name)
-	if in.KeepData || len(grants) == 0 {
+	_, hasHistory := f.keptHistory()
+	if in.KeepData || len(grants) == 0 && !hasHistory {
 		return remove, err
 	}
 
-	// Grants may be left of an app whose files are gone.
+	// Grants and a script's history may be left of an app whose files are gone.
 	if err != nil && c.ProblemOf(err).Code != api.CodeNotFound {
 		return nil, err
 	}
@@ -83,14 +84,17 @@ func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
 		if remove != nil {
 			out, err = remove(report)
 		}
-		if err == nil {
+		if err == nil && hasHistory {
+			_, err = h.publish(c, f.library, []fsm.FileChange{{Path: f.keptPath(), Deleted: true}}, report)
+		}
+		if err == nil && len(grants) > 0 {
 			err = removeGrants(c, f.name, grants, &out)
 		}
 		return out, err
 	}, nil
 }
 
-func (h *handlers) removeFiles(c *rest.Call, f appFolder, in api.AppRemoval) (publication, error) {
+func (h *handlers) removeFiles(c *rest.Call, f appFolder, in api.AppRemoval) (_ publication, err error) {
 	// Data may be left of an app whose code is gone.
 	if data := folderIn(f.view, h.DataLibrary(c), f.name); !in.KeepData && slices.ContainsFunc(data.rows, isPresent) {
 		if name, path := data.library.Name, f.name+"/*"; name != api.AppDataLibrary && !c.Caller.Scope.IncludesFile(name, path) {
@@ -105,13 +109,18 @@ func (h *handlers) removeFiles(c *rest.Call, f appFolder, in api.AppRemoval) (pu
 		p.Next = "run usher app list to see the names"
 		return nil, p
 	}
+
+	var spared []fsm.FileChange
+	if in.KeepData {
+		spared, err = h.sparedHistory(c, f)
+	}
 	return func(report progressFunc) (api.Published, error) {
-		out, err := h.replaceCode(c, f, nil, false, report)
+		out, err := h.replaceCode(c, f, spared, false, report)
 		if err == nil {
 			_ = h.awaitEngines(c, f.name, out.At, true) // An engine that has missed this stops the app after its last user.
 		}
 		return out, err
-	}, nil
+	}, err
 }
 
 // switchCode is replaceCode for a deployment or rollback, which records the app's data as it is published at that moment. An app with

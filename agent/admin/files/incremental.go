@@ -111,3 +111,40 @@ func (h *handlers) keepingHistory(c *rest.Call, f appFolder, code []fsm.FileChan
 	}
 	return slices.DeleteFunc(code, func(x fsm.FileChange) bool { return isOutput(x.Path) }), nil
 }
+
+// keptPath returns where the output of an app's script waits after a removal without its data.
+func (f appFolder) keptPath() string { return api.KeptOutputs + f.name + "/output.tar" }
+
+// keptHistory returns the file at keptPath. That of a name with another capitalization belongs to another app.
+func (f appFolder) keptHistory() (_ fsm.Version, isKept bool) {
+	row := f.view.File(f.library.ID(), f.keptPath())
+	x, isThere := row.Present()
+	return x, isThere && row.Path == f.keptPath()
+}
+
+// sparedHistory returns the changes that move the output of an incremental script to keptPath.
+func (h *handlers) sparedHistory(c *rest.Call, f appFolder) ([]fsm.FileChange, error) {
+	row := f.view.AppOutput(f.name)
+	output, hasOutput := row.Present()
+	isIncremental, err := h.isIncremental(c, f, f.present())
+	if !hasOutput || !isIncremental {
+		return nil, err
+	}
+
+	// The condition fails if a run publishes more in the meantime.
+	return []fsm.FileChange{changeTo(f.keptPath(), output), {Path: row.Path, Deleted: true, If: fsm.Match(row.Modified)}}, nil
+}
+
+// resumedHistory returns the changes that move the output at keptPath back, if files have an incremental script without one.
+func (h *handlers) resumedHistory(c *rest.Call, f appFolder, files []fsm.FileChange) ([]fsm.FileChange, error) {
+	kept, isKept := f.keptHistory()
+	bringsOutput := slices.ContainsFunc(files, func(x fsm.FileChange) bool { return isOutput(x.Path) })
+	if !isKept || bringsOutput || isPresent(f.view.AppOutput(f.name)) {
+		return nil, nil
+	}
+
+	if isIncremental, err := h.isIncremental(c, f, files); !isIncremental {
+		return nil, err
+	}
+	return []fsm.FileChange{changeTo(f.name+"/"+fsm.OutputFile, kept), {Path: f.keptPath(), Deleted: true}}, nil
+}

@@ -373,6 +373,8 @@ func (s *Scope) IncludesFile(library, path string) bool {
 		return true
 	case library == api.AppDataLibrary && s.Role.Includes(fsm.RoleAuthor) && s.IncludesApp(app):
 		return true // An app's author can download, restore and remove its data.
+	case library == api.AppsLibrary:
+		path = strings.TrimPrefix(path, api.KeptOutputs) // What is kept of an app belongs to it.
 	}
 	return len(s.Tags)+len(s.Tasks) == 0 && matchesAny(s.Documents, library+"/"+path)
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/files"
@@ -31,7 +32,8 @@ func (h *handlers) appRoutes() []rest.Route {
 		rest.ShowRoute("/v1/apps", fsm.RoleViewer, "List the apps and their engines", h.listApps, rest.WithScope, rest.WithFallback),
 		rest.ShowRoute(one, fsm.RoleViewer, "Show an app and its deployments", h.showApp, rest.WithScope, rest.WithFallback),
 		rest.ShowRoute(one+"/log", fsm.RoleAuthor, "Show the last lines of an app's output on all nodes; also for operators", h.appLog,
-			rest.WithScope, rest.WithOperators, rest.WithFallback, rest.WithQuery("limit", "number of lines, 1 to 1000; 100 by default")),
+			rest.WithScope, rest.WithOperators, rest.WithFallback, rest.WithQuery("limit", "number of lines, 1 to 1000; 100 by default"),
+			rest.WithQuery("before", "only lines before this time, such as that of the first line of another response")),
 		rest.ActionRoute(http.MethodPost, one+"/trial", fsm.RoleAuthor,
 			"Start an app's newest deployment on all nodes, or show how far that is; also for operators", h.tryApp, rest.WithScope,
 			rest.WithOperators),
@@ -51,6 +53,8 @@ type appQuery struct {
 	Lines int            `json:"lines,omitempty"`
 	Scan  bool           `json:"scan,omitempty"` // see engine.TrialRequest
 	Drop  bool           `json:"drop,omitempty"` // likewise
+
+	Before time.Time `json:"before,omitzero"` // limits Lines to older ones
 }
 
 // engineApps is the response of one engine to an appQuery.
@@ -107,7 +111,7 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 			}
 		// The engine would also accept a name with another capitalization, which is another app.
 		case len(appStates(st, q.App)) > 0:
-			if one.Log, err = e.Log(ctx, q.App, q.Lines); err != nil {
+			if one.Log, err = e.Log(ctx, q.App, q.Lines, q.Before); err != nil {
 				return out, err
 			}
 		}
@@ -299,11 +303,16 @@ func (h *handlers) appLog(c *rest.Call, v fsm.View) (out api.List[api.DocumentLi
 	if err != nil {
 		return out, err
 	}
+	before, err := c.TimeParam("before")
+	if err != nil {
+		return out, err
+	}
 	a, err := requestedApp(c, v)
 	if err != nil {
 		return out, err
 	}
-	engines := h.queryApps(c, v, appQuery{App: a.Name, Lines: limit})
+
+	engines := h.queryApps(c, v, appQuery{App: a.Name, Lines: limit, Before: before})
 	out = api.List[api.DocumentLine]{Items: []api.DocumentLine{}, Missing: engines.Missing}
 	for _, e := range engines.Items {
 		for _, l := range e.Log {
@@ -348,7 +357,7 @@ func (h *handlers) trials(c *rest.Call, v fsm.View, app string, in api.TrialSpec
 		t := e.Trial
 		out = append(out, api.Trial{
 			Node: e.Node, State: t.State, Version: t.Version, Detail: t.Detail, Output: t.Output, Warning: t.Warning, Written: t.Written,
-			OlderPages: t.OlderPages, OlderClients: t.OlderClients,
+			Folder: t.Folder, OlderPages: t.OlderPages, OlderClients: t.OlderClients,
 		})
 	}
 	for _, n := range engines.Missing {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/fanout"
@@ -153,7 +154,7 @@ func (h *handlers) localLog(ctx context.Context, c *rest.Call, key string, limit
 		if i < 0 {
 			continue
 		}
-		lines, err := e.Log(ctx, listed[i].Key, limit)
+		lines, err := e.Log(ctx, listed[i].Key, limit, time.Time{})
 		if err != nil {
 			return out, err
 		}

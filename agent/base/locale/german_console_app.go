@@ -24,7 +24,7 @@ func germanConsoleApp() map[string]string {
 		"Upload new version":         "Neue Version hochladen",
 		"App deployed":               "App bereitgestellt",
 		"Deploy without these files": "Ohne diese Dateien bereitstellen",
-		"The app has saved files beside its code, which it loses whenever it stops. To keep them, add data: true to usher-app.yaml.":                      "Die App hat Dateien neben ihrem Code gespeichert, die sie bei jedem Stopp verliert. Um sie zu behalten, ergänzen Sie data: true in usher-app.yaml.",
+		"The app has saved files beside its code, for which it needs the key data. To keep them, add data: true to usher-app.yaml.":                       "Die App hat Dateien neben ihrem Code gespeichert, wofür sie den Schlüssel data braucht. Um sie zu behalten, ergänzen Sie data: true in usher-app.yaml.",
 		"With data: true, the app starts without the files that it has saved so far. They stay for a week in %s. To continue, select the zip file again.": "Mit data: true startet die App ohne die bisher gespeicherten Dateien. Sie bleiben eine Woche lang in %s. Um fortzufahren, wählen Sie die Zip-Datei erneut aus.",
 		"Upload a new version of %s": "Neue Version von %s hochladen",
 		"Deploy":                     "Bereitstellen",

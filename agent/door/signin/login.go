@@ -32,6 +32,9 @@ const (
 	maxLogins       = 5
 	maxTries        = 3
 
+	// formLife replaces loginLife for the password form, which may wait in a tab for days. Its login only ties the form to the browser.
+	formLife = 30 * 24 * time.Hour
+
 	// spentFor is how long the cookie of a finished login is kept. Three such cookies mean that the browser does not store the
 	// sign-in cookie.
 	spentFor = 30 * time.Second
@@ -143,8 +146,13 @@ func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
 	if errors.As(err, &e) {
 		return x.loginProblem(err)
 	}
+
+	life := loginLife
+	if x.Settings.Accounts != nil {
+		life = formLife
+	}
 	if err == nil {
-		err = x.storeLogin(cookie.Login(slot), l, loginLife)
+		err = x.storeLogin(cookie.Login(slot), l, life)
 	}
 	if err != nil {
 		x.svc.log.Error().Err(err).Msg("cannot start a sign-in")

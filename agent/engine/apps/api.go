@@ -231,6 +231,11 @@ func (s *Server) getLog(r *http.Request) any {
 	if a == nil {
 		return unknownApp()
 	}
+
+	if before, err := time.Parse(time.RFC3339Nano, r.FormValue("before")); err == nil {
+		s.saveLog(a)
+		return engine.DocumentLog{Lines: s.savedLines(a, min(n, engine.MaxLogLines), before)}
+	}
 	return engine.DocumentLog{Lines: a.log.last(n)}
 }
 

@@ -73,6 +73,8 @@ type settings struct {
 	directories []string // see Record
 	static      bool     // the engine serves the files itself
 	lowered     string   // the values that the node's ceilings have changed
+
+	hasReadOnlyFile bool
 }
 
 // limits are the settings for which the node's file has defaults.
@@ -254,7 +256,7 @@ func (c *Config) inspect(dir string) (s settings, err error) {
 	}
 	files, _ := fs.Glob(folder, "*") // the pattern is valid
 	r := readRecord(readerOf(folder))
-	s.directories = r.Directories
+	s.directories, s.hasReadOnlyFile = r.Directories, slices.Contains(files, ReadOnlyFile)
 	if s.Refresh != nil {
 		s.directories = append(s.directories, emptyOutputDirs(folder)...)
 	}

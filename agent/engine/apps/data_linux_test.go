@@ -85,7 +85,7 @@ func TestIsolatedAppGetsANewProcessWhenItsDataFolderAppears(t *testing.T) {
 func TestDeploymentReplacesCodeInTheDataFolderButNothingThatTheAppHasChanged(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.addLibrary()
-		w.deploy("a/main", "one", "a/"+settingsFile, "data: true", "a/users", "seed", "a/old/gone", "1", "a/old/used", "1", "a/seed.db", "1")
+		w.deploy("a/main", "one", "a/"+settingsFile, "data: true", "a/users", "seed", "a/old/gone.py", "1", "a/old/used", "1", "a/seed.db", "1")
 		for _, name := range []string{"users", "old/used", "new.csv", "seed.db-wal"} {
 			w.get("ada", "/a/write?name="+name)
 		}
@@ -93,7 +93,7 @@ func TestDeploymentReplacesCodeInTheDataFolderButNothingThatTheAppHasChanged(t *
 		w.deploy("a/main", "two", "a/users", "other seed", "a/new.csv", "written", "a/seed.db", "2")
 		w.has(w.try("a", "1"), "ready", ": seed.db, users")
 		w.has(w.get("ben", "/a/"), "two in")
-		w.wantData("main", "two", "users", "written", "old/gone", "", "old/used", "written", "new.csv", "written", "seed.db", "1")
+		w.wantData("main", "two", "users", "written", "old/gone.py", "", "old/used", "written", "new.csv", "written", "seed.db", "1")
 
 		// The author has deployed a copy of what the app wrote. That does not make it code.
 		testkit.OK(w, os.Remove(filepath.Join(w.o.Dir, "a", "new.csv")))

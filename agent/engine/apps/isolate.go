@@ -249,8 +249,11 @@ func (s *Server) runProgram(ctx context.Context, p *process, cmd *exec.Cmd, out 
 		// The process's directory itself is not writable, because the engine would follow a link that replaced the copy.
 		r := o.Sandbox
 		r.Own, r.Read = p.port, append(r.Read, read...)
-		r.Write = append(r.Write, cmd.Dir, filepath.Join(p.dir, "tmp"), home, bookmarks, s.dataFolder(p.app))
-		r.Read = append(r.Read, s.sharedFolders()...)
+		r.Write = append(r.Write, filepath.Join(p.dir, "tmp"), home, s.dataFolder(p.app))
+		r.Read = append(append(r.Read, bookmarks), s.sharedFolders()...)
+		if !s.isReadOnly(p.version) {
+			r.Write = append(r.Write, cmd.Dir, bookmarks)
+		}
 	}
 	if p.version.lowered != "" {
 		out.note("this node's ceilings lower the app's settings to" + p.version.lowered)

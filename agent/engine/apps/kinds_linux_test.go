@@ -63,6 +63,11 @@ func TestRealAppOfEachKindWorksInChromiumAndHidesItsErrors(t *testing.T) {
 					t.Skipf("%s: %v", tt.check, err)
 				}
 			}
+			t.Run("modes", func(t *testing.T) {
+				r := openRealAppWith(t, os.DirFS("testdata/kinds/"+tt.kind), false)
+				r.act(r.openTab("clicks=0", "Add"), addButton+".click()", "clicks=1", tt.hidden)
+			})
+
 			r := openRealApp(t, os.DirFS("testdata/kinds/"+tt.kind))
 			old := r.openTab("clicks=0", "Add")
 			r.act(old, addButton+".click()", "clicks=1", tt.hidden)
@@ -116,12 +121,18 @@ func (r *realApp) disconnect() {
 	}
 }
 
-func openRealApp(t *testing.T, files fs.FS) *realApp {
+func openRealApp(t *testing.T, files fs.FS) *realApp { return openRealAppWith(t, files, true) }
+
+// openRealAppWith deploys an app as the API does, so its folder is read-only unless it has the key data.
+func openRealAppWith(t *testing.T, files fs.FS, isolate bool) *realApp {
 	r := &realApp{testServer: &testServer{T: t, o: Options{Dir: t.TempDir(), Environ: append(os.Environ(), "HOME="+t.TempDir())}}}
 	var err error
-	r.o.Config, err = ParseConfig([]byte("{prefix: /bi, isolate: true, build: true, defaults: {start_timeout: 5m}}"))
+	r.o.Config, err = ParseConfig(fmt.Appendf(nil, "{prefix: /bi, isolate: %t, build: true, defaults: {start_timeout: 5m}}", isolate))
+	if !isolate {
+		r.o.system = &ordinaryUser{}
+	}
 	testkit.OK(t, errors.Join(err, os.CopyFS(filepath.Join(r.o.Dir, "a"), files)))
-	r.write("a/version", "v1", "_shared/version.R", "shared <- 'shared'")
+	r.write("a/version", "v1", "a/"+ReadOnlyFile, "", "_shared/version.R", "shared <- 'shared'")
 	r.s, err = Open(r.o)
 	testkit.OK(t, err)
 	door := httptest.NewUnstartedServer(http.StripPrefix("/bi", http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {

@@ -1,6 +1,7 @@
 # Starts a plumber API. The arguments are the main file and the port.
 local({
   file <- commandArgs(TRUE)[[1]]
+  if (nzchar(Sys.getenv("USHER_APP_READ_ONLY"))) options(device = function(...) grDevices::pdf(NULL, ...)) # instead of Rplots.pdf
   api <- if (tolower(basename(file)) == "entrypoint.r") plumber::plumb(dir = dirname(file)) else plumber::plumb(file)
   api$setDebug(nzchar(Sys.getenv("USHER_APP_SHOW_ERRORS")))
   secret <- Sys.getenv("USHER_APP_CALLER_SECRET")

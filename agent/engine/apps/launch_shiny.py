@@ -19,6 +19,8 @@ def save_dir(key: str) -> pathlib.Path:
             place.mkdir(exist_ok=True)  # The app's folder is not created, because that would move all its users to one node.
             (place / key).mkdir()
             return place / key
+    if os.environ.get("USHER_APP_READ_ONLY"):
+        raise RuntimeError("The app cannot keep bookmarks. It needs data: true in usher-app.yaml.")
     print("usher: a bookmark is saved only on this node, because the app has no writable folder in app-data")
     (on_node / key).mkdir(parents=True)
     return on_node / key

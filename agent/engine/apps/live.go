@@ -213,7 +213,7 @@ func (s *Server) exchangeOutput(p *process, v *version) error {
 	if err := s.stageOutput(v, staged, targets, files); err != nil {
 		return err
 	}
-	if err := exchange(filepath.Join(staged, OutputDir), filepath.Join(p.dir, copyDir, OutputDir)); err != nil {
+	if err := s.exchangeStaged(p, filepath.Join(staged, OutputDir)); err != nil {
 		return fmt.Errorf("exchange %s/: %w", OutputDir, err)
 	}
 
@@ -221,6 +221,21 @@ func (s *Server) exchangeOutput(p *process, v *version) error {
 	p.live.replaced = []string{staged, cmp.Or(p.live.targets, filepath.Join(p.dir, readOnlyDir, OutputDir))}
 	p.live.targets = targets
 	return nil
+}
+
+// exchangeStaged exchanges a staged output with that in the copy of a process.
+func (s *Server) exchangeStaged(p *process, staged string) error {
+	work := filepath.Join(p.dir, copyDir)
+	present := filepath.Join(work, OutputDir)
+	if !s.needsModes(p.version) {
+		return exchange(staged, present)
+	}
+
+	// Only a writable directory can move, and only between writable ones.
+	setModes := func(mode os.FileMode) error {
+		return cmp.Or(os.Chmod(work, mode), os.Chmod(present, mode), os.Chmod(staged, mode))
+	}
+	return cmp.Or(denyWrites(staged), setModes(0o700), exchange(staged, present), setModes(0o500))
 }
 
 // stageOutput copies the output among a version's files, with its empty directories.

@@ -1,10 +1,7 @@
 package apps
 
 import (
-	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,15 +16,28 @@ const maxLine = 1000 // bytes
 
 // appLog holds the last lines that an app's processes have printed. It is safe for concurrent use.
 type appLog struct {
-	mu     sync.Mutex
-	lines  []engine.LogLine
-	saving sync.Mutex // held while the lines are written to their file
+	mu      sync.Mutex
+	lines   []engine.LogLine
+	unsaved []engine.LogLine
+
+	saving     sync.Mutex // held while the log's files are used; it guards cannotSave
+	cannotSave bool
 }
 
 func (l *appLog) add(text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.lines = append(l.lines[max(0, len(l.lines)+1-engine.MaxLogLines):], engine.LogLine{Time: time.Now().UTC(), Text: text})
+
+	// Readers ask for the lines before or after a time, so a coarse clock must not give two lines the same one.
+	line := engine.LogLine{Time: time.Now().UTC(), Text: text}
+	if n := len(l.lines); n > 0 {
+		if ahead := l.lines[n-1].Time.Sub(line.Time); 0 <= ahead && ahead < time.Second {
+			line.Time = line.Time.Add(ahead + time.Nanosecond)
+		}
+	}
+
+	l.lines = append(l.lines[max(0, len(l.lines)+1-engine.MaxLogLines):], line)
+	l.unsaved = append(l.unsaved, line)
 }
 
 func (l *appLog) last(n int) []engine.LogLine {
@@ -36,23 +46,11 @@ func (l *appLog) last(n int) []engine.LogLine {
 	return slices.Clone(l.lines[max(0, len(l.lines)-n):])
 }
 
-func (s *Server) logFile(app string) string { return filepath.Join(s.o.StateDir, logsDir, app) }
-
-// saveLog stores an app's log when a process or build has ended, so that a failure can still be examined after the engine restarts.
-func (s *Server) saveLog(a *app) {
-	a.log.saving.Lock()
-	defer a.log.saving.Unlock()
-	if err := os.WriteFile(s.logFile(a.name), encode(a.log.last(engine.MaxLogLines)), 0o600); err != nil {
-		s.o.Log.Warn().Err(err).Msg("cannot save an app's log")
-	}
-}
-
-// loadLog reads what saveLog has stored. A missing or damaged file leaves the log empty.
-func (s *Server) loadLog(a *app) {
-	var lines []engine.LogLine
-	if text, err := readFile(s.logFile(a.name)); err == nil && json.Unmarshal(text, &lines) == nil {
-		a.log.lines = lines
-	}
+func (l *appLog) takeUnsaved() (lines []engine.LogLine) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	lines, l.unsaved = l.unsaved, nil
+	return lines
 }
 
 // output splits what one process prints into lines. It is safe for concurrent use.

@@ -155,6 +155,7 @@ func (a *app) running(now time.Time) (all []api.AppVersion) {
 			all = append(all, api.AppVersion{Version: runs.id, Outdated: outdated, Started: p.started.UTC(), Data: runs.output.Began})
 		}
 
+		all[i].Alone = p.version.single
 		all[i].Processes++
 		all[i].Users += users[p]
 	}

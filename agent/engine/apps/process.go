@@ -148,16 +148,20 @@ func (s *Server) run(ctx context.Context, p *process) {
 	if err == nil && p.version.keepsData() {
 		err = s.installCode(ctx, p, out)
 	}
+	if err == nil && !p.version.static {
+		s.prepareLaunch(p, cmd, out)
+		err = s.makeReadOnly(p, cmd, out)
+	}
 	if p.version.static {
 		err = s.runStatic(ctx, p)
 	} else if err == nil {
 		defer s.noteWritten(p, out, log)
-		s.prepareLaunch(p, cmd, out)
 		watcher.Go(func() { s.watch(ctx, p) })
 		err = s.runProgram(ctx, p, cmd, out)
 		err = cmp.Or(err, errors.New("exit status 0"))
 		out.flush() // The output goes only to the app's log and not into err, because err reaches viewers, alerts and tasks.
 		s.reportKill(p, out)
+		s.explainFailedStart(p, out)
 		if p.version.keepsData() {
 			_ = noteDeleted(cmd.Dir) // After a failure, the deleted files come back.
 		}
@@ -433,6 +437,7 @@ func (s *Server) maintain() {
 		})
 		for _, a := range s.allApps() {
 			s.readReports(a)
+			s.saveLog(a)
 
 			var stops bool
 			s.locked(func() { stops = time.Since(a.stopRequested) <= stopLapses })

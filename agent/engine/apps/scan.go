@@ -306,7 +306,8 @@ func (c *scanner) sweep() {
 			for _, p := range a.processes {
 				needed[p.version.dir] = needed[p.version.dir] || p.version.static
 			}
-			needed[c.logFile(a.name)], needed[filepath.Join(c.o.StateDir, homesDir, a.name)] = true, true
+			newer, older := c.logFiles(a.name)
+			needed[newer], needed[older], needed[filepath.Join(c.o.StateDir, homesDir, a.name)] = true, true, true
 		}
 	})
 	for _, dir := range slices.Concat(c.stored(versionsDir), c.stored(logsDir), c.stored(homesDir)) {

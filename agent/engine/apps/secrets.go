@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/ushercluster/usher/agent/base/scrub"
 	"github.com/ushercluster/usher/agent/engine"
@@ -117,16 +118,15 @@ func (s *Server) addSecrets(ctx context.Context, p *process, cmd *exec.Cmd, out 
 	return nil
 }
 
-// linesOf returns the parts of a secret to hide, because the log is filtered line by line. A line such as the "{" of a JSON file reveals
-// nothing, and hiding it would garble the log.
-func linesOf(secret string) (lines []string) {
-	if !strings.ContainsAny(secret, "\r\n") {
-		return []string{secret}
-	}
+// MinHidden is the least number of characters that the log hides. Hiding a setting such as "1", or the "}," of a JSON file, would
+// garble it.
+const MinHidden = 4
 
+// linesOf returns the parts of a secret to hide, because the log is filtered line by line.
+func linesOf(secret string) (lines []string) {
 	for line := range strings.FieldsFuncSeq(secret, func(r rune) bool { return r == '\r' || r == '\n' }) {
-		if strings.Trim(line, "{}[], \t") != "" {
-			lines = append(lines, strings.TrimSpace(line))
+		if line = strings.TrimSpace(line); utf8.RuneCountInString(line) >= MinHidden {
+			lines = append(lines, line)
 		}
 	}
 	return lines

@@ -115,3 +115,11 @@ func TestEachLineOfASecretIsHiddenInTheLog(t *testing.T) {
 		w.has(w.appLog(), "KeyError: (secret)", "!harmless")
 	})
 }
+
+func TestLogHidesOnlyValuesOfFourOrMoreCharacters(t *testing.T) {
+	for secret, want := range map[string]string{"1": "1 of 1234", "234": "1 of 1234", "1234": "1 of (secret)"} {
+		if got := hideSecrets("1 of 1234", linesOf(secret), false); got != want {
+			t.Errorf("with the secret %q, the log has %q, want %q", secret, got, want)
+		}
+	}
+}

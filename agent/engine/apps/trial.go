@@ -150,6 +150,7 @@ func (s *Server) advanceTrials(a *app) {
 		case t.State != api.TrialStarting, p != nil && !p.ready && p.ended == nil:
 		case p != nil && p.ready:
 			t.State, t.Detail, t.Warning = api.TrialReady, cmp.Or(p.kept, p.version.liveLimit()), p.warning
+			t.Folder = s.folderMode(p.version)
 		case p != nil && !errors.Is(p.ended, errUnused):
 			t.State, t.Detail = api.TrialFailed, oneLine(p.ended.Error(), maxLine)
 		case a.unloaded:

@@ -46,6 +46,9 @@ type deployed struct {
 	// Uploaded lists the files that were there before the first deployment, and equal to its own. They may be data, so a later
 	// deployment that lacks them does not delete them.
 	Uploaded map[string]bool `json:"uploaded,omitempty"`
+	// Left lists the files that only an earlier version had, and that may be data. They keep their sums, so that a deployment after a
+	// rollback can still replace them.
+	Left map[string]bool `json:"left,omitempty"`
 	// Sums has the latest contents of each file. There are several, because after a crash of the home, the next one may have this record
 	// but an older file. A replaced one is followed by "@" and its modification time, because the app may later save the same content.
 	Sums map[string][]string `json:"sums"`
@@ -98,35 +101,36 @@ func (s *Server) installCode(ctx context.Context, p *process, out *output) error
 		why := cmp.Or(err, fmt.Errorf("copying %d more would take too much time or space", left))
 		out.note(oneLine("the app can write the files from other nodes, but cannot set the modes and times of all: "+why.Error(), maxLine))
 	}
-	kept, err := copyCode(dir, p.version, deploys, newest)
+	done, err := copyCode(dir, p.version, deploys, newest)
 	if err != nil {
 		return fmt.Errorf("copy the app to its data folder: %w", err)
 	}
-	if len(kept) > 0 {
-		text := oneLine("kept the files that the app has changed, instead of the deployed ones: "+strings.Join(kept, ", "), maxLine)
+
+	notes := done.notes(p.app.name)
+	for _, text := range notes {
 		out.note(text)
-		s.locked(func() { p.kept = text })
 	}
+	s.locked(func() { p.kept = strings.Join(notes, ". ") })
 	return nil
 }
 
-// copyCode makes sure that dir has a version's files, and returns those that it does not have because the app has changed them. It compares
-// them even for the recorded version, because a crashed home may not have published them all. It follows no link out of dir.
+// copyCode makes sure that dir has a version's files, except those that the app has changed. It compares them even for the recorded
+// version, because a crashed home may not have published them all. It follows no link out of dir.
 // The app's newest version is refused at its first copy if it would run with other source code.
-func copyCode(dir string, v *version, deploys, newest bool) (kept []string, _ error) {
+func copyCode(dir string, v *version, deploys, newest bool) (done dataChanges, _ error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return nil, err
+		return done, err
 	}
 	defer root.Close()
 	code, err := os.OpenRoot(v.dir)
 	if err != nil {
-		return nil, err
+		return done, err
 	}
 	defer code.Close()
 	files, err := listFiles(v.dir)
 	if err != nil {
-		return nil, err
+		return done, err
 	}
 	record, want, todo := readDeployed(root), map[string]string{}, map[treatment][]string{}
 	for _, f := range slices.DeleteFunc(files, func(f file) bool { return f.path == DeployedFile || f.path == copyingFile }) {
@@ -137,27 +141,22 @@ func copyCode(dir string, v *version, deploys, newest bool) (kept []string, _ er
 	}
 	if newest && record.Version != v.id {
 		if err := record.checkSources(root, v, want); err != nil {
-			return nil, err
+			return done, err
 		}
 	}
 	if deploys || record.Version != v.id {
 		record.Version, record.Deleted = v.id, nil
 	}
-	for _, name := range names(record.Sums) { // Deletions come first, because they may free a name.
-		if want[name] == "" {
-			if !record.Uploaded[name] && treat(stateOf(root, name), "", record.sumsFor(root, name)) == remove {
-				err = cmp.Or(err, root.Remove(name))
-			}
-			delete(record.Sums, name)
-			delete(record.Uploaded, name)
-		}
-	}
+	done.left, err = record.dropLacking(root, want) // Deletions come first, because they may free a name.
 	for _, name := range slices.DeleteFunc(names(want), func(name string) bool { return slices.Contains(record.Deleted, name) }) {
 		is := stateOf(root, name)
 		t := treat(is, want[name], record.sumsFor(root, name))
 		// Only what is copied gets a sum. A file that the app has written stays the app's, even if its author downloads and deploys it.
 		switch todo[t] = append(todo[t], name); {
 		case t == replace:
+			if record.Sums[name] != nil && !isCode(name) && !v.isSource(name) {
+				done.noteOverwritten(name, is)
+			}
 			earlier := record.superseded(root, name, is)
 			record.Sums[name] = append(earlier[max(0, len(earlier)+1-keptSums):], want[name])
 		case t == keep && record.Sums[name] != nil: // The app may later save what an earlier version had.
@@ -173,7 +172,36 @@ func copyCode(dir string, v *version, deploys, newest bool) (kept []string, _ er
 			err = copyInto(root, code, name)
 		}
 	}
-	return todo[keep], err
+
+	done.changed = todo[keep]
+	return done, err
+}
+
+// dropLacking deletes the unchanged code that an earlier version had, and that want lacks. It returns the other unchanged files that
+// want is the first to lack.
+func (d *deployed) dropLacking(root *os.Root, want map[string]string) (left []string, err error) {
+	wasLeft := d.Left
+	d.Left = map[string]bool{}
+
+	for _, name := range slices.DeleteFunc(names(d.Sums), func(name string) bool { return want[name] != "" }) {
+		if wasLeft[name] {
+			d.Left[name] = true
+			continue
+		}
+
+		isDeployed := !d.Uploaded[name] && treat(stateOf(root, name), "", d.sumsFor(root, name)) == remove
+		if isDeployed && !isCode(name) {
+			d.Left[name], left = true, append(left, name)
+			continue
+		}
+
+		if isDeployed {
+			err = cmp.Or(err, root.Remove(name))
+		}
+		delete(d.Sums, name)
+		delete(d.Uploaded, name)
+	}
+	return left, err
 }
 
 // isSource reports whether one of a version's files is certainly code, and not data.

@@ -33,6 +33,8 @@ const (
 	copiedFile  = "copied.json"
 )
 
+const plotsFile = "Rplots.pdf"
+
 const (
 	writtenDir      = "app-written" // in Options.StateDir; it has APP/TIME-PROCESS/PATH
 	writtenLayout   = "2006-01-02T15.04.05Z"
@@ -53,6 +55,9 @@ func (s *Server) copyVersion(p *process, work string) error {
 	}
 	if err := s.copyListed(p, work, files); err != nil {
 		return err
+	}
+	if s.isReadOnly(p.version) { // Without a record, nothing looks for written files.
+		return nil
 	}
 	return recordCopy(p)
 }
@@ -164,12 +169,17 @@ func (s *Server) prepareShiny(p *process, cmd *exec.Cmd, data string) {
 		return
 	}
 	// Without a launcher, Shiny saves bookmarks in the app's directory. If the link fails, noteWritten reports them.
-	target := filepath.Join(data, name)
-	if _ = os.Mkdir(target, 0o770); !isDir(target) { //nolint:gosec // The agent's group must replicate it.
-		target = onNode
-		_ = os.MkdirAll(target, 0o700)
+	replicated, used := filepath.Join(data, name), filepath.Join(cmd.Dir, name)
+	_ = os.Mkdir(replicated, 0o770) //nolint:gosec // The agent's group must replicate it.
+	switch {
+	case isDir(replicated):
+		_ = os.Symlink(replicated, used)
+	case s.isReadOnly(p.version): // The saved ones still open.
+		_ = os.CopyFS(used, os.DirFS(onNode))
+	default:
+		_ = os.MkdirAll(onNode, 0o700)
+		_ = os.Symlink(onNode, used)
 	}
-	_ = os.Symlink(target, filepath.Join(cmd.Dir, name))
 }
 
 func isDir(name string) bool {
@@ -211,7 +221,7 @@ func writtenIn(dir string) (c copied, written []string) {
 	}
 
 	for _, f := range files {
-		if c.Files[f.path] != stampOf(f) && f.path != "Rplots.pdf" { // R writes that for any plot without a device.
+		if c.Files[f.path] != stampOf(f) && f.path != plotsFile { // R writes that for any plot without a device.
 			written = append(written, f.path)
 		}
 	}

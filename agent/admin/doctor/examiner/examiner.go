@@ -144,6 +144,8 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 		}
 	}
 	f.MissingZones = missingZones(v, v.Node(e.Node.Self))
+	hasSecrets := len(v.Secrets(fsm.AppSecrets))+len(v.Secrets(fsm.TaskSecret(""))) > 0
+	f.CrashesShowSecrets = hasSecrets && probe.CrashesGoToSocket()
 	f.Sites = e.siteFacts(v)
 	f.Raft = e.raftFacts(v) // must follow the dials above, which detect unreachable nodes
 	f.WrongClocks = e.wrongClocks(v)

@@ -374,3 +374,9 @@ func unreadablePath(folder string, info fs.FileInfo) (string, error) {
 	}
 	return "", nil
 }
+
+// CrashesGoToSocket reports whether the kernel hands crashed processes to a socket, for which it ignores their limit on core files.
+func CrashesGoToSocket() bool {
+	pattern, _ := os.ReadFile("/proc/sys/kernel/core_pattern") // Only Linux has it.
+	return strings.HasPrefix(string(pattern), "@")
+}

@@ -42,7 +42,7 @@ func Command(p *command.Program) *cli.Command {
 			{
 				Name: "log", Usage: "show the latest output of an app on all nodes", ArgsUsage: "APP",
 				Flags: []cli.Flag{
-					command.InRange(command.WithDefaultInt(command.IntFlag("lines", "number of lines, 1 to 1000"), 100), 1, api.MaxPage),
+					command.InRange(command.WithDefaultInt(command.IntFlag("lines", "number of lines, up to 1000000"), 100), 1, 1_000_000),
 					command.BoolFlag("follow", "keep printing new lines; with --output json, one object on each line"),
 				},
 				Action: p.Action(command.Exactly(1), log),
@@ -147,15 +147,10 @@ func withoutEngine(l api.Apps) string {
 }
 
 func log(c *command.Call) error {
-	read := func(lines int) (api.List[api.DocumentLine], error) {
-		return command.Request(c, func(ctx context.Context) (api.List[api.DocumentLine], error) {
-			return c.API.AppLog(ctx, c.Arg(0), api.Page(lines, ""))
-		})
-	}
 	if c.CLI.Bool("follow") {
-		return follow(c, read)
+		return follow(c)
 	}
-	l, err := read(c.CLI.Int("lines"))
+	l, err := readLog(c, c.CLI.Int("lines"))
 	if err != nil {
 		return err
 	}
@@ -170,16 +165,49 @@ func log(c *command.Call) error {
 	})
 }
 
+// readLog returns the last lines of an app's log. It reads backward, a page at a time.
+func readLog(c *command.Call, lines int) (all api.List[api.DocumentLine], _ error) {
+	var pages [][]api.DocumentLine
+	var before time.Time
+	for lines > 0 {
+		size := min(lines, api.MaxPage)
+		page, err := command.Request(c, func(ctx context.Context) (api.List[api.DocumentLine], error) {
+			return c.API.AppLog(ctx, c.Arg(0), api.Page(size, ""), api.Before(before))
+		})
+		if err != nil {
+			return all, err
+		}
+
+		if before.IsZero() || len(page.Missing) > len(all.Missing) {
+			all = page
+		}
+
+		// An engine that has not been restarted since 0.10.0 repeats its last lines.
+		items := slices.DeleteFunc(page.Items, func(l api.DocumentLine) bool { return !before.IsZero() && !l.Time.Before(before) })
+		pages = append(pages, items)
+		if len(items) < size {
+			break
+		}
+		lines, before = lines-size, items[0].Time
+	}
+
+	slices.Reverse(pages)
+	all.Items = append([]api.DocumentLine{}, slices.Concat(pages...)...)
+	return all, nil
+}
+
 func logLine(l api.DocumentLine) string {
 	return output.Time(l.Time) + " " + output.Printable(output.NodeName(l.Node)+"  "+l.Text)
 }
 
 // follow prints the last lines, and then new ones until the command is interrupted.
-func follow(c *command.Call, read func(lines int) (api.List[api.DocumentLine], error)) error {
+func follow(c *command.Call) error {
 	var seen map[api.Ref]time.Time // by node, because their clocks differ
 	var missing []api.Ref
+	lines := max(c.CLI.Int("lines"), api.MaxPage)
 	err := c.PollUntil(func(*command.Progress) (bool, error) {
-		l, err := read(api.MaxPage)
+		l, err := readLog(c, lines)
+		lines = api.MaxPage
 		if err != nil {
 			return false, err
 		}

@@ -245,6 +245,7 @@ func start(c *command.Call, name string, revision uint64, remedy string) error {
 		return err
 	}
 	if out.Started {
+		printFolders(c, out)
 		printAudience(c, a)
 		printOlderPages(c, out)
 		printOlderClients(c, out)
@@ -255,6 +256,23 @@ func start(c *command.Call, name string, revision uint64, remedy string) error {
 		next = "usher app list shows the nodes that run apps"
 	}
 	return command.Failed(next, "%s is deployed, but did not start on %s", name, cmp.Or(failed, "any node"))
+}
+
+// printFolders says what becomes of the files that an app writes beside its code. Nodes rarely differ in that.
+func printFolders(c *command.Call, r result) {
+	texts := map[string]string{
+		api.FolderReadOnly: "the app's folder is read-only; to keep files that it writes there, add data: true to usher-app.yaml",
+		api.FolderData:     "data: true keeps the files that the app writes",
+		api.FolderScratch:  "data: false discards the files that the app writes when it stops",
+		api.FolderSetAside: "the app loses the files that it writes when it stops; to keep them, add data: true to usher-app.yaml",
+	}
+
+	for _, t := range r.Nodes {
+		if text := texts[t.Folder]; text != "" && c.CLI.String("output") != command.FormatJSON {
+			fmt.Fprintln(c.Stderr, text)
+		}
+		delete(texts, t.Folder)
+	}
 }
 
 // printAudience says who can open an app. It uses standard error, because scripts take the last line of the output for the address.

@@ -44,7 +44,7 @@ func describe(c *command.Call, dir string, files, dirs []string, engines []api.A
 }
 
 // confirmNewData asks before a deployment adds data: true to an app that has saved files, because its data folder will not have them.
-// Without that key, it warns that the files are discarded, because an author's token may not read the cluster's warnings.
+// Without that key, it warns that such saves fail or are lost, because an author's token may not read the cluster's warnings.
 func confirmNewData(c *command.Call, all []api.App, dir, name string) error {
 	i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name })
 	fate := engine.FateOfWritten(os.DirFS(dir))
@@ -57,7 +57,7 @@ func confirmNewData(c *command.Call, all []api.App, dir, name string) error {
 	})
 	hasWritten := slices.ContainsFunc(trials.Items, func(t api.Trial) bool { return len(t.Written) > 0 })
 	if fate == engine.WrittenLost && hasWritten {
-		warn(c, name+" has saved files beside its code, which it loses whenever it stops; "+
+		warn(c, name+" has saved files beside its code, for which it needs the key data; "+
 			`to keep them, add "data: true" to usher-app.yaml, or else "data: false"`)
 	}
 	if fate == engine.WrittenLost {

@@ -8,7 +8,6 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/fsm"
 )
 
 func remove(c *command.Call) error {
@@ -28,10 +27,11 @@ func remove(c *command.Call) error {
 		c.WarnOfOlderAgent("leaves the app's grants in force for the next app of this name; check usher grant list")
 	}
 	announceStop(c, a)
-	if a.Refresh != nil && !a.Refresh.Newest.IsZero() {
-		archive := output.ShellQuote(api.AppsLibrary + "/" + name + "/" + fsm.OutputFile)
-		warn(c, "the output of the app's script is deleted even with --keep-data. If the script is incremental, that is its history; "+
-			"usher file get "+archive+" saves it")
+	if !spec.KeepData && a.Refresh != nil && !a.Refresh.Newest.IsZero() {
+		warn(c, "this deletes the output of the app's script. If the script is incremental, that is its history, which --keep-data keeps")
+	}
+	if spec.KeepData && a.Refresh != nil {
+		c.WarnOfOlderAgent("deletes the history of an incremental script even with --keep-data")
 	}
 	if err := c.Confirm(question, name); err != nil {
 		return err

@@ -159,7 +159,7 @@ func (d *demo) recordKinds(ctx context.Context, c *api.Client) error {
 			continue
 		}
 		if record == nil {
-			continue // The engines need no help.
+			continue // The engines need no help, and the API has recognized the app too.
 		}
 
 		content, err := c.Upload(ctx, demoApps, bytes.NewReader(record), int64(len(record)))
@@ -167,7 +167,8 @@ func (d *demo) recordKinds(ctx context.Context, c *api.Client) error {
 			return err
 		}
 		change := api.FileChange{Path: name + "/" + apps.RecordFile, Content: content.Content, Size: content.Size}
-		if _, err := c.ChangeFiles(ctx, demoApps, []api.FileChange{change}, nil); err != nil {
+		mark := api.FileChange{Path: name + "/" + apps.ReadOnlyFile, Content: content.Content, Size: content.Size} // Any content will do.
+		if _, err := c.ChangeFiles(ctx, demoApps, []api.FileChange{change, mark}, nil); err != nil {
 			return err
 		}
 	}

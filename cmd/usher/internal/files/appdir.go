@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -91,4 +92,17 @@ func planApp(c *command.Call, dir, app string) (none uploadPlan, dirs []string, 
 	}
 	p.dir = "" // This makes an unreadable file an error.
 	return p, w.dirs, nil
+}
+
+// warnOfLeftSecrets warns if a folder that is about to move is an app with secrets, because they belong to its name.
+func warnOfLeftSecrets(c *command.Call, from, to location) {
+	if from.library != api.AppsLibrary || apps.CheckName(from.path) != nil {
+		return
+	}
+
+	secrets, _ := command.ListAll(c, command.WithFilter(c.API.AppSecrets, from.path)) // An error only costs the warning.
+	if n := len(secrets.Items); n > 0 {
+		c.Warn("%s keeps its %s, so the moved app runs without; usher secret list --app %s lists what to set with --app %s",
+			from.path, output.Plural(n, "secret"), output.ShellQuote(from.path), output.ShellQuote(to.path))
+	}
 }

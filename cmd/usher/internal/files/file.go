@@ -445,6 +445,10 @@ func copyFiles(c *command.Call, move bool) error {
 		}
 		out.Changes = append(out.Changes, fileChange{Does: does, Path: target, Size: f.Size, From: source, changes: changes})
 	}
+
+	if move && from.folder {
+		warnOfLeftSecrets(c, from.location, to)
+	}
 	return publish(c, out)
 }
 

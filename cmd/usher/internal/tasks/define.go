@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/scheduler/run"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
@@ -386,7 +387,7 @@ func secretCommand(p *command.Program) *cli.Command {
 					"  usher task add notify --url https://example.com/hook --header 'Authorization: Bearer ${secret:hook}' " +
 					"--trigger 'after nightly failed'\nWith --app, it is an environment variable of that app, which its authors may set:\n" +
 					"  usher secret set DB_PASSWORD --app sales --file -",
-				Flags:  []cli.Flag{command.StringFlag("file", "FILE", "file with the value; - is standard input"), app()},
+				Flags:  []cli.Flag{command.StringFlag("file", "FILE", "file with the value; - is standard input"), app(), command.YesFlag()},
 				Action: p.Action(command.Exactly(1), secretSet),
 			},
 			{
@@ -411,6 +412,15 @@ func secretSet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
+	// Scripts that rotate a secret are warned, but need no --yes.
+	a := appOfSecret(c)
+	if endedPages(a) > 0 && c.Terminal.In && file != "-" {
+		if err := c.Confirm("set secret %s", c.Arg(0)); err != nil {
+			return err
+		}
+	}
+
 	s, err := command.Request(c, func(ctx context.Context) (api.Secret, error) {
 		if c.CLI.IsSet("app") { // Even an empty name must not make it a secret for tasks, which could send it anywhere.
 			return c.API.PutAppSecret(ctx, c.CLI.String("app"), c.Arg(0), value)
@@ -421,18 +431,38 @@ func secretSet(c *command.Call) error {
 		return err
 	}
 
-	noteOpenPages(c, "keep the old value until they are reloaded", "; with refresh.live, they still get new data")
+	if c.CLI.IsSet("app") && utf8.RuneCountInString(value) < apps.MinHidden {
+		c.Warn("the app's log does not hide this value, because it has fewer than %d characters", apps.MinHidden)
+	}
+	noteOpenPages(c, a, "keep the old value until they are reloaded", "; with refresh.live, they still get new data")
 	return c.Print(s, func(o *output.Printer) { o.Line("secret %s is set", s.Name) })
 }
 
-// noteOpenPages says what the change of an app's secret means for its open pages, if it has any. ifScript continues effect.
-func noteOpenPages(c *command.Call, effect, ifScript string) {
-	if !c.CLI.IsSet("app") {
-		return
+// appOfSecret returns the app that --app names, if any, and warns if a change of its secrets ends pages.
+func appOfSecret(c *command.Call) (a api.App) {
+	if c.CLI.IsSet("app") {
+		a, _ = command.InvokeWith(c, c.API.App, c.CLI.String("app")) // The app need not exist yet.
 	}
+	c.Announce(api.Endings{Pages: endedPages(a), AtMost: true})
+	return a
+}
 
-	a, _ := command.InvokeWith(c, c.API.App, c.CLI.String("app")) // The app need not exist yet.
-	if !slices.ContainsFunc(a.Nodes, func(n api.AppNode) bool { return n.Users > 0 }) {
+// endedPages estimates how many pages of an app lose their process when a new one starts.
+func endedPages(a api.App) (pages int) {
+	for _, n := range a.Nodes {
+		for _, v := range n.Running {
+			if v.Alone {
+				pages += v.Users
+			}
+		}
+	}
+	return pages
+}
+
+// noteOpenPages says that an app's open pages outlast the change of a secret, if it has any that do. ifScript continues effect.
+func noteOpenPages(c *command.Call, a api.App, effect, ifScript string) {
+	hasUsers := slices.ContainsFunc(a.Nodes, func(n api.AppNode) bool { return n.Users > 0 })
+	if !hasUsers || endedPages(a) > 0 {
 		return
 	}
 
@@ -456,6 +486,7 @@ func secretList(c *command.Call) error {
 }
 
 func secretRemove(c *command.Call) error {
+	a := appOfSecret(c)
 	if err := c.Confirm("delete secret %s", c.Arg(0)); err != nil {
 		return err
 	}
@@ -469,6 +500,6 @@ func secretRemove(c *command.Call) error {
 		return err
 	}
 
-	noteOpenPages(c, "keep the value until they are reloaded", "; even with refresh.live, they get no new data")
+	noteOpenPages(c, a, "keep the value until they are reloaded", "; even with refresh.live, they get no new data")
 	return c.Print(struct{}{}, func(o *output.Printer) { o.Line("secret %s is deleted", c.Arg(0)) })
 }

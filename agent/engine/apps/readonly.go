@@ -1,0 +1,94 @@
+package apps
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// A process's copy of the app is deleted when it stops. Unless the app has the key data, the copy is therefore read-only, so that a
+// save fails instead of being lost. See ADR 0139.
+
+// ReadOnlyFile is the file that a deployment adds to an app's folder from feature level 16. Versions without it may rely on
+// writing to their copy.
+const ReadOnlyFile = ".app-read-only"
+
+const readOnlyText = "the app's folder is read-only; if the app writes there, add data: true to " + settingsFile +
+	" to keep its files, or data: false if they are disposable"
+
+// folderMode returns what becomes of the files that a version writes beside its code on this node, or "" if it runs no program.
+func (s *Server) folderMode(v *version) string {
+	canRefuse := s.isolated() || s.o.system.userID() > 0 // Root ignores modes, and Windows has none.
+	rendersThere := v.Kind == "rmarkdown"
+
+	switch {
+	case v.static:
+		return ""
+	case v.keepsData():
+		return api.FolderData
+	case v.Data != nil:
+		return api.FolderScratch
+	case v.hasReadOnlyFile && canRefuse && !rendersThere:
+		return api.FolderReadOnly
+	}
+	return api.FolderSetAside
+}
+
+func (s *Server) isReadOnly(v *version) bool { return s.folderMode(v) == api.FolderReadOnly }
+
+// needsModes reports whether the modes of a version's copy must keep it from writing. Landlock is preferred, because R's file.copy and
+// Python's shutil.copy pass a file's mode on to the copy.
+func (s *Server) needsModes(v *version) bool { return s.isReadOnly(v) && !s.isolated() }
+
+// makeReadOnly is the last step before a process starts. It does nothing if the process may write to its copy.
+func (s *Server) makeReadOnly(p *process, cmd *exec.Cmd, out *output) error {
+	if !s.isReadOnly(p.version) {
+		return nil
+	}
+
+	out.note(readOnlyText)
+	cmd.Env = append(cmd.Env, "USHER_APP_READ_ONLY=1")
+
+	// R opens this file for any plot without a device. The launchers prevent that, but not in child processes.
+	if strings.EqualFold(filepath.Ext(p.version.File), ".r") {
+		plots := filepath.Join(cmd.Dir, plotsFile)
+		_ = os.Remove(plots) // Authors often deploy one by accident.
+		if err := os.Symlink(os.DevNull, plots); err != nil {
+			return err
+		}
+	}
+
+	if s.needsModes(p.version) {
+		return denyWrites(cmd.Dir)
+	}
+	return nil
+}
+
+// explainFailedStart repeats readOnlyText below the output of a process that has exited before it was ready.
+func (s *Server) explainFailedStart(p *process, out *output) {
+	var hasFailed bool
+	s.locked(func() { hasFailed = !p.ready && !errors.Is(p.ended, errUnused) })
+	if hasFailed && s.isReadOnly(p.version) {
+		out.note(readOnlyText)
+	}
+}
+
+// denyWrites takes the permission to write from all files and directories in a tree. It follows no link.
+func denyWrites(dir string) error {
+	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.Type() == fs.ModeSymlink {
+			return err
+		}
+
+		info, err := d.Info()
+		if err != nil {
+			return err
+		}
+		return os.Chmod(path, info.Mode()&^0o222)
+	})
+}

@@ -10,10 +10,11 @@ import (
 	"github.com/ushercluster/usher/agent/engine/apps"
 )
 
-// checkSavedFiles asks before an upload adds data: true to an app that has saved files. It returns a warning if the app goes on losing them.
+// checkSavedFiles asks before an upload adds data: true to an app that has saved files. It returns a warning if the app lacks the key data.
 func (v *request) checkSavedFiles(a api.App, upload fs.FS, form url.Values) (warning string, _ error) {
-	fate := apps.FateOfWritten(upload)
-	if fate == apps.WrittenIgnored || len(a.Deployments) == 0 || form.Get(string(codeLeavesFiles)) != "" {
+	keeps, says := apps.DataIn(upload)
+	isDisposable := says && !keeps
+	if isDisposable || len(a.Deployments) == 0 || form.Get(string(codeLeavesFiles)) != "" {
 		return "", nil
 	}
 
@@ -30,9 +31,9 @@ func (v *request) checkSavedFiles(a api.App, upload fs.FS, form url.Values) (war
 	}
 
 	switch {
-	case fate == apps.WrittenLost && len(folders) > 0:
+	case !says && len(folders) > 0:
 		return v.T("The app has saved files beside its code, for which it needs the key data. To keep them, add data: true to usher-app.yaml."), nil
-	case fate == apps.WrittenLost: // An error has only cost the warning.
+	case !says: // An error has only cost the warning.
 		return "", nil
 	case len(folders) > 0:
 		return "", &api.Problem{

@@ -69,26 +69,10 @@ func readSettings(folder fs.FS) ([]byte, error) {
 	return text, err
 }
 
-// WrittenFate says what a deployment means for the files that an app has saved beside its code.
-type WrittenFate int
-
-// The results of FateOfWritten.
-const (
-	WrittenLost       WrittenFate = iota // the app does not say whether it has data, and goes on losing them
-	WrittenIgnored                       // it says that they are no data
-	WrittenLeftBehind                    // it has data, whose folder does not get them
-)
-
-// FateOfWritten returns the fate of an app's saved files if the app in a folder is deployed.
-func FateOfWritten(folder fs.FS) WrittenFate {
-	s, err := settingsIn(folder)
-	switch {
-	case err != nil || s.Data == nil:
-		return WrittenLost
-	case s.keepsData():
-		return WrittenLeftBehind
-	}
-	return WrittenIgnored
+// DataIn is DeclaredData for the app in a folder.
+func DataIn(folder fs.FS) (keeps, says bool) {
+	text, _ := readSettings(folder) // CheckSettings reports an error.
+	return DeclaredData(text)
 }
 
 func settingsIn(folder fs.FS) (s settings, _ error) {

@@ -47,8 +47,8 @@ func describe(c *command.Call, dir string, files, dirs []string, engines []api.A
 // Without that key, it warns that such saves fail or are lost, because an author's token may not read the cluster's warnings.
 func confirmNewData(c *command.Call, all []api.App, dir, name string) error {
 	i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name })
-	fate := engine.FateOfWritten(os.DirFS(dir))
-	if i < 0 || fate == engine.WrittenIgnored {
+	keeps, says := engine.DataIn(os.DirFS(dir))
+	if i < 0 || says && !keeps {
 		return nil
 	}
 
@@ -56,11 +56,11 @@ func confirmNewData(c *command.Call, all []api.App, dir, name string) error {
 		return c.API.TryApp(ctx, name, api.TrialSpec{Revision: all[i].Deployments[0].Revision}) // Without an ID, this starts nothing.
 	})
 	hasWritten := slices.ContainsFunc(trials.Items, func(t api.Trial) bool { return len(t.Written) > 0 })
-	if fate == engine.WrittenLost && hasWritten {
+	if !says && hasWritten {
 		warn(c, name+" has saved files beside its code, for which it needs the key data; "+
 			`to keep them, add "data: true" to usher-app.yaml, or else "data: false"`)
 	}
-	if fate == engine.WrittenLost {
+	if !says {
 		return nil // An error has only cost the warning.
 	}
 	if err != nil || !hasWritten {

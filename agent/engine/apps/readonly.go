@@ -80,13 +80,8 @@ func (s *Server) explainFailedStart(p *process, out *output) {
 
 // denyWrites takes the permission to write from all files and directories in a tree. It follows no link.
 func denyWrites(dir string) error {
-	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.Type() == fs.ModeSymlink {
-			return err
-		}
-
-		info, err := d.Info()
-		if err != nil {
+	return filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
+		if err != nil || info.Mode().Type() == fs.ModeSymlink {
 			return err
 		}
 		return os.Chmod(path, info.Mode()&^0o222)

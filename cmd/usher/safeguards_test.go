@@ -283,8 +283,10 @@ func fileSafeguards() []safeguard {
 		name: "a deployment loses the files that an app has saved", from: "apps.confirmNewData console.checkSavedFiles",
 		command: ownGuard, console: ownGuard, file: notFiled,
 	}, {
-		name: "an app's open pages keep a secret that is changed or removed", from: "tasks.noteOpenPages",
-		command: ownGuard, console: noForm, file: notFiled,
+		name: "an app's open pages keep a secret that is changed or removed, or end with it",
+		from: "tasks.noteOpenPages tasks.appOfSecret tasks.secretSet", command: ownGuard, console: noForm, file: notFiled,
+	}, {
+		name: "a renamed app leaves its secrets behind", from: "files.warnOfLeftSecrets", command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a rollback or a change of files discards an app's data or output", from: "apps.rollback files.ConfirmDiscard",
 		command: ownGuard, console: because("the API refuses it, and the console cannot consent"), file: notFiled,

@@ -221,18 +221,16 @@ func TestGroupWaitsForAJournalThatItsRunMayHaveLeft(t *testing.T) {
 	for name, waits := range map[string]bool{"written during the run": true, "forgotten long ago": false} {
 		t.Run(name, func(t *testing.T) {
 			withBookkeeping(t, func(t *testing.T, b *bookkeeping) {
-				// A file that is created later may get the inode of a consumed one, and then looks like its new name.
-				made, written := filepath.Join(t.TempDir(), "rows.duckdb"), time.Now().Add(time.Second)
+				written := time.Now().Add(time.Second)
 				if !waits {
 					written = written.Add(-time.Hour)
 				}
-				testkit.OK(t, errors.Join(os.WriteFile(made, []byte("pages"), 0o600), os.WriteFile(made+".wal", []byte("rows"), 0o600),
-					os.Chtimes(made+".wal", written, written)))
 
 				n, other := b.begin("import", 25500*time.Millisecond)
 				n.Crash()
 				database := filepath.Join(n.documents(), "rows.duckdb")
-				testkit.OK(t, errors.Join(os.Rename(made, database), os.Rename(made+".wal", database+".wal")))
+				testkit.OK(t, errors.Join(n.write("rows.duckdb", "pages"), n.write("rows.duckdb.wal", "rows"),
+					os.Chtimes(database+".wal", written, written)))
 
 				time.Sleep(3 * time.Minute)
 				b.succeeds(other.API().Standby(t.Context(), n.Name, api.StateChange{}))

@@ -30,7 +30,12 @@ type moveClue struct {
 // moveClues returns the ways to recognize a rename, the most reliable first.
 func moveClues() []moveClue {
 	return []moveClue{
-		{key: func(s *pendingChange) moveKey { return moveKey{inode: s.lastStat().Inode} }},
+		{key: func(s *pendingChange) moveKey {
+			if s.reusesInode {
+				return moveKey{}
+			}
+			return moveKey{inode: s.lastStat().Inode}
+		}},
 		// Match by the earlier pairing, in case an editor has replaced the renamed file since the last scan.
 		{key: func(s *pendingChange) moveKey { return moveKey{name: cmp.Or(s.movedTo, s.Path)} }},
 		// Match by size and time, in case the system has no inode numbers or the file was moved by copying it.
@@ -57,8 +62,23 @@ func (s *pendingChange) stamp() moveKey {
 	return moveKey{size: s.lastStat().Size, changed: s.lastStat().Changed}
 }
 
-// pairMoves sets movedTo for each deletion that looks like half of a rename. A wrong guess, such as a reused inode number,
-// only ties that deletion to an unrelated file.
+// markReusedInodes finds the new files that have only inherited the inode number of a deleted one. Taken for its new name, such a file
+// would hold back that deletion and its whole set, for as long as it is open, withheld or refused.
+func (w *watcher) markReusedInodes() {
+	deleted := map[uint64]*pendingChange{}
+	for _, s := range w.seen {
+		if s.Gone && s.Was.Inode != 0 {
+			deleted[s.Was.Inode] = s
+		}
+	}
+
+	for path, s := range w.seen {
+		old := deleted[s.Stat.Inode]
+		s.reusesInode = old != nil && old.stamp() != s.stamp() && w.f.IsCreatedAfter(path, old.Was)
+	}
+}
+
+// pairMoves sets movedTo for each deletion that looks like half of a rename.
 func pairMoves(all []*pendingChange) {
 	gone := slices.DeleteFunc(slices.Clone(all), func(s *pendingChange) bool { return !s.Gone })
 	paired := map[*pendingChange]bool{}
@@ -114,7 +134,7 @@ func groups(seen map[string]*pendingChange) (out [][]*pendingChange) {
 	// file from the other nodes.
 	all = slices.DeleteFunc(all, func(s *pendingChange) bool { return s.badName || s.movedTo != "" && seen[s.movedTo].badName })
 	for _, s := range all {
-		// A run's output often reuses the inodes of deleted files, and must not wait for their confirmation.
+		// A run's output must not wait for the confirmation of a deletion that it only resembles.
 		if s.movedTo != "" && (s.survives || !s.pinned) {
 			sets.join(s, seen[s.movedTo])
 		}

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -28,6 +29,12 @@ type Stat struct {
 func statOf(info fs.FileInfo) Stat {
 	inode, touched, _ := identity(info)
 	return Stat{info.Size(), modified(info), info.Mode()&0o100 != 0, inode, touched}
+}
+
+// IsCreatedAfter reports whether a file is younger than some metadata, which is then that of another file, even if it has the same inode
+// number.
+func (f *Folder) IsCreatedAfter(name string, was Stat) bool {
+	return createdAt(filepath.Join(f.cfg.Dir, onDisk(name))) > was.Touched
 }
 
 // modified returns a file's modification time in Unix nanoseconds, or the nearest time that fits.

@@ -119,6 +119,21 @@ func identity(info fs.FileInfo) (inode uint64, touched int64, linked bool) {
 	return s.Ino, s.Ctim.Nano(), s.Nlink > 1
 }
 
+// createdAt returns when a file was created, in Unix nanoseconds, or 0 if it cannot be examined. If the file system does not record
+// that, the modification time stands in for it.
+func createdAt(name string) int64 {
+	var s unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, name, unix.AT_SYMLINK_NOFOLLOW, unix.STATX_BTIME|unix.STATX_MTIME, &s) != nil {
+		return 0
+	}
+
+	at := s.Mtime
+	if s.Mask&unix.STATX_BTIME != 0 {
+		at = s.Btime
+	}
+	return time.Unix(at.Sec, int64(at.Nsec)).UnixNano()
+}
+
 // notifier reports what has happened in a folder's directories. It is polled, so it needs no goroutine. Events are only a reason to
 // scan a path early or to publish later, so a lost one merely delays a change. All paths are relative to the folder.
 type notifier struct {

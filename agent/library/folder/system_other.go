@@ -24,6 +24,9 @@ func startWriteOut(*os.File) {}
 
 func syncSystem(string) error { return errors.ErrUnsupported }
 
+// createdAt is 0, because this system has no inode numbers, or does not reuse them.
+func createdAt(string) int64 { return 0 }
+
 // notifier reports no events on this system, so changes are found by periodic scans alone.
 type notifier struct{}
 

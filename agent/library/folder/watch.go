@@ -8,6 +8,7 @@ import (
 	"iter"
 	"maps"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -194,12 +195,7 @@ func (w *Watcher) compareAll(s *scan, expected iter.Seq[string], began time.Time
 		}
 	}
 	w.f.withDatabases(doubtful)
-	paths := make([]string, 0, len(doubtful))
-	for path := range doubtful {
-		if !out.Skipped.Hides(path) { // Skip paths that could not be examined.
-			paths = append(paths, path)
-		}
-	}
+	paths, moved := w.f.examinable(doubtful, out.Skipped)
 	slices.Sort(paths)
 	had, err := w.f.idx.lookup(paths)
 	if err != nil {
@@ -207,7 +203,7 @@ func (w *Watcher) compareAll(s *scan, expected iter.Seq[string], began time.Time
 		return out, err
 	}
 	for i, path := range paths {
-		switch c, changed := w.f.compare(path, had[i]); {
+		switch c, changed := w.f.compare(path, had[i], moved[out.Skipped.hiderOf(path)]); {
 		// The library has deleted the directory's entry, but the directory still contains files, so it must not be reported as new.
 		case changed && IsDirEntry(path) && !c.Gone && !w.dirs[strings.TrimSuffix(path, "/"+dirEntry)]:
 			w.forget(path)
@@ -234,8 +230,33 @@ func (w *Watcher) compareAll(s *scan, expected iter.Seq[string], began time.Time
 	return out, nil
 }
 
-// compare compares a path with its record. A path that cannot be examined counts as unchanged. The caller holds f.mu.
-func (f *Folder) compare(name string, had record) (c Change, changed bool) {
+// examinable leaves out the paths whose state is unknown, because a scan has skipped them. A link to another place in the folder hides
+// nothing: the files are published under that name, and their old names would stay outdated on other nodes. moved is true for such links.
+func (f *Folder) examinable(all map[string]bool, skipped Skipped) (paths []string, moved map[string]bool) {
+	moved = map[string]bool{}
+	for name := range all {
+		hider := skipped.hiderOf(name)
+		if _, isKnown := moved[hider]; !isKnown {
+			moved[hider] = skipped[hider] == NotRegular && f.isInnerLink(hider)
+		}
+		if hider == "" || moved[hider] {
+			paths = append(paths, name)
+		}
+	}
+	return paths, moved
+}
+
+// isInnerLink reports whether a path is a symbolic link that leads to another place in the folder.
+func (f *Folder) isInnerLink(name string) bool {
+	top, errTop := filepath.EvalSymlinks(f.cfg.Dir)
+	link := filepath.Join(top, onDisk(name))
+	target, errTarget := filepath.EvalSymlinks(link)
+	return errTop == nil && errTarget == nil && target != link && strings.HasPrefix(target, top+string(filepath.Separator))
+}
+
+// compare compares a path with its record. A path that cannot be examined counts as unchanged. isMoved means that a link has replaced the
+// file or one of its parents. The caller holds f.mu.
+func (f *Folder) compare(name string, had record, isMoved bool) (c Change, changed bool) {
 	c = Change{Path: name, Base: had.File, Was: had.stat()}
 	if IsDirEntry(name) {
 		if c.Gone = !f.isFolder(path.Dir(name)); !c.Gone {
@@ -245,7 +266,7 @@ func (f *Folder) compare(name string, had record) (c Change, changed bool) {
 	}
 	info, err := f.root.Lstat(name)
 	switch {
-	case errors.Is(err, fs.ErrNotExist), notADirectory(err), err == nil && info.IsDir():
+	case isMoved, errors.Is(err, fs.ErrNotExist), notADirectory(err), err == nil && info.IsDir():
 		c.Gone = true
 		return c, had.Path != "" && !had.Deleted
 	case err != nil, !info.Mode().IsRegular():
@@ -262,16 +283,16 @@ func (f *Folder) compare(name string, had record) (c Change, changed bool) {
 type Skipped map[string]string
 
 // Hides reports whether name is a skipped path or lies below one.
-func (o Skipped) Hides(name string) bool {
-	if len(o) == 0 {
-		return false
-	}
-	for ; name != "."; name = path.Dir(name) {
+func (o Skipped) Hides(name string) bool { return o.hiderOf(name) != "" }
+
+// hiderOf returns the skipped path that hides name, or "".
+func (o Skipped) hiderOf(name string) string {
+	for ; len(o) > 0 && name != "."; name = path.Dir(name) {
 		if o[name] != "" {
-			return true
+			return name
 		}
 	}
-	return false
+	return ""
 }
 
 // Writers says whether any process has a file open for writing.

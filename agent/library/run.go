@@ -136,6 +136,12 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 
 	for _, p := range run.parts {
 		p.consumes = run.MayHaveConsumed()
+		if !p.consumes || len(p.writes) == 0 {
+			continue
+		}
+		if err := p.f.MarkConsuming(p.fence); err != nil { // After a stop, only the record is left of the run.
+			return nil, fmt.Errorf("library %s: %w", p.r.name, err)
+		}
 	}
 	for _, r := range all {
 		run.reportInput(r)

@@ -129,7 +129,7 @@ func (run *Run) Flush(ctx context.Context, succeeded, hasDependents bool) (note 
 		if w.exemption == nil {
 			continue
 		}
-		if text := w.r.massDeletion(run.cfg.Task, run.cfg.Fence); text != "" {
+		if text := w.r.massDeletion(w.exemption); text != "" {
 			remarks = append(remarks, "library "+w.r.name+": "+text)
 		}
 	}

@@ -30,7 +30,7 @@ func (r *replica) cleanUpRuns(ctx context.Context, f *folder.Folder) error {
 	begun, err := f.BegunRuns()
 	maps.DeleteFunc(r.loop.recheckUntil, func(fence uint64, _ time.Time) bool { return begun[fence] == nil })
 	for fence, writes := range begun {
-		p := &runFiles{r: r, f: f, task: "that did not end", fence: fence, writes: writes}
+		p := &runFiles{r: r, f: f, task: "that did not end", fence: fence, writes: writes, consumes: f.IsConsuming(fence)}
 		if r.addRun(p) != nil { // Skip the cleanup if the run is still active, or if another run is writing these files.
 			continue
 		}

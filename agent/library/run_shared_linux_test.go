@@ -113,19 +113,86 @@ func TestReplicaBecomesWritableOnlyAfterItsDeclaredRuns(t *testing.T) {
 }
 
 func TestOutputOfAFailedProgramThatMayHaveConsumedItsInputDoesNotExpire(t *testing.T) {
-	withOutputLibrary(t, func(t *testing.T, a, _ *machine) {
-		a.c.mustApply(&fsm.PutLibrary{Name: "second", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
-		sleepAndSettle(time.Minute)
-		run := a.beginProgram("documents/out/*", "second/*")
-		a.write("out/rows", "booked")
-		if !run.MayHaveConsumed() {
-			t.Error("MayHaveConsumed = false, want true")
-		}
+	for name, test := range map[string]struct {
+		writes []string
+		stops  bool
+		place  string
+	}{
+		"it fails":                   {[]string{"documents/f", "second/*"}, false, "aside"},
+		"its agent stops":            {[]string{"documents/f", "second/*"}, true, "aside"},
+		"it stops, and has no input": {[]string{"documents/f"}, true, "undone"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withOutputLibrary(t, func(t *testing.T, a, _ *machine) {
+				a.c.mustApply(&fsm.PutLibrary{Name: "second", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+				sleepAndSettle(time.Minute)
+				run := a.beginProgram(test.writes...)
+				a.write("f", "booked")
 
-		output, err := a.endProgram(run, false, false)
-		testkit.OK(t, err)
-		if kept, _ := filepath.Glob(a.at(".usher/aside/*/out/rows")); len(kept) != 1 || !strings.Contains(output, "aside") {
-			t.Errorf("%q is set aside and the output is %q, want the file there", kept, output)
-		}
-	})
+				var output string
+				if test.stops {
+					run.Close(true)
+					a.stop()
+					a.start(a.c)
+					sleepAndSettle(time.Minute)
+					output = strings.Join(a.changes.notes, "\n")
+				} else {
+					output, _ = a.endProgram(run, false, false) // It fails only if the work has succeeded.
+				}
+
+				kept, _ := filepath.Glob(a.at(".usher/" + test.place + "/*/f"))
+				if len(kept) != 1 || !strings.Contains(output, ".usher/"+test.place) {
+					t.Errorf("%s has %q and the output is %q, want the file there", test.place, kept, output)
+				}
+			})
+		})
+	}
+}
+
+func TestProgramIsNotBlamedForWhatAnOverlappingImporterHasConsumed(t *testing.T) {
+	for name, test := range map[string]struct{ importerEnds, crashes, deletes bool }{
+		"the importer ends first":    {importerEnds: true},
+		"the program ends first":     {},
+		"both are interrupted":       {crashes: true},
+		"the program is interrupted": {importerEnds: true, crashes: true},
+		"the program deletes later":  {importerEnds: true, deletes: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSharedFolders(t, append(numbered("in", 50), numbered("set", 25)...), func(t *testing.T, a, _ *machine) {
+				program := a.beginProgramOf("report", RunConfig{Direct: true})
+				importer := a.beginDirect()
+				testkit.OK(t, os.RemoveAll(a.at("in")))
+				sleepAndSettle(time.Minute)
+
+				if test.importerEnds {
+					output, err := a.endProgram(importer, true, false)
+					testkit.OK(t, err)
+					wantText(t, "the importer's output", output, "50 files")
+					sleepAndSettle(time.Minute)
+				}
+				if test.deletes {
+					testkit.OK(t, os.RemoveAll(a.at("set")))
+				}
+
+				var output string
+				if test.crashes {
+					a.stop()
+					a.start(a.c)
+				} else {
+					var err error
+					output, err = a.endProgram(program, true, false)
+					testkit.OK(t, err)
+				}
+				sleepAndSettle(time.Minute)
+
+				output += strings.Join(a.changes.notes, "\n")
+				if test.deletes {
+					wantText(t, "the output", output, "25 files", "restore documents/set --at")
+					a.wantReport("restore documents/set --at")
+				} else if all := output + a.reported(); strings.Contains(all, `task "report"`) {
+					t.Errorf("the output and the warnings are %q, want none to name the program", all)
+				}
+			})
+		})
+	}
 }

@@ -2,6 +2,8 @@ package library
 
 import (
 	"fmt"
+	"maps"
+	"math"
 	"path"
 	"slices"
 	"strings"
@@ -29,19 +31,67 @@ type exemption struct {
 // exempt begins the exemption of a run. The folder must just have been scanned, so that the earlier deletions are known.
 func (w *watchedFolder) exempt(cfg RunConfig) {
 	r := w.r
-	r.mu.Lock()
-	record := folder.Attempt{Fence: cfg.Fence, Task: cfg.Task, Direct: cfg.SaysDirect, Waiting: slices.Sorted(slices.Values(r.changes.lost))}
+	record := folder.Attempt{Fence: cfg.Fence, Task: cfg.Task, Direct: cfg.SaysDirect}
 	if !cfg.Direct {
 		record.Only = w.writes
 	}
+
+	r.mu.Lock()
+	record.Waiting = slices.Sorted(slices.Values(r.changes.lost))
+	r.mu.Unlock()
+	r.storeAttempt(w.f, record)
+
+	// From here on, only the watcher writes the record.
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	w.exemption = &exemption{Attempt: record, f: w.f}
 	r.changes.exemptions = append(r.changes.exemptions, w.exemption)
-	r.mu.Unlock()
+}
 
-	// The run goes on without the record, because its deletions may be what frees a full disk.
-	if err := w.f.BeginAttempt(record); err != nil {
-		r.log.Warn().Err(err).Str("task", cfg.Task).Msg("cannot record a run; after a crash, its deletions may need confirmation")
+// storeAttempt stores the record of a run. The run goes on without it, because its deletions may be what frees a full disk.
+func (r *replica) storeAttempt(f *folder.Folder, record folder.Attempt) {
+	if err := f.BeginAttempt(record); err != nil {
+		r.log.Warn().Err(err).Str("task", record.Task).Msg("cannot record a run; after a crash, its deletions may need confirmation")
 	}
+}
+
+// updateExemptions applies the exemptions to the changes of a scan, and ends those that are over. whole is as in markRuns.
+func (w *watcher) updateExemptions(whole time.Time) {
+	for _, e := range w.markExempt(whole) {
+		w.endExemption(e)
+	}
+	for _, record := range w.markOverlaps() {
+		w.r.storeAttempt(w.f, record)
+	}
+}
+
+// markOverlaps updates Attempt.Beside, and returns the records that have changed. No other run is blamed for the deletions that are
+// published during a run that says it is direct, because restoring them would make an importer book its files again.
+func (w *watcher) markOverlaps() (changed []folder.Attempt) {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+
+	for _, e := range w.r.changes.exemptions {
+		if e.Direct {
+			continue
+		}
+
+		beside := map[uint64]uint64{}
+		for fence, last := range e.Beside {
+			beside[fence] = min(last, w.r.libs.cfg.Node.View().Revision())
+		}
+		for _, other := range w.r.changes.exemptions {
+			if other.Direct {
+				beside[other.Fence] = math.MaxUint64
+			}
+		}
+
+		if !maps.Equal(beside, e.Beside) {
+			e.Beside = beside
+			changed = append(changed, e.Attempt)
+		}
+	}
+	return changed
 }
 
 // recoverExemptions continues the exemptions that are recorded in the folder, and drops those of other folders.
@@ -70,12 +120,13 @@ func (w *watcher) markExempt(whole time.Time) (over []*exemption) {
 	defer r.mu.Unlock()
 
 	r.changes.exemptions = slices.DeleteFunc(r.changes.exemptions, func(e *exemption) bool {
+		isOpen := !e.closed && e.f == w.f
 		isPending := false
 		for path, s := range w.seen {
 			_, wasWaiting := slices.BinarySearch(e.Waiting, path)
-			isOpen := !e.closed && e.f == w.f
+			isNewDeletion := s.Gone && !wasWaiting && s.exempt == nil
 			isCovered := len(e.Only) == 0 || matchesAny(e.Only, path)
-			if isOpen && isCovered && s.Gone && !wasWaiting && s.exempt == nil {
+			if isOpen && isCovered && isNewDeletion {
 				s.exempt = e
 			}
 			if isOpen && wasWaiting && r.changes.gone != nil {
@@ -86,10 +137,11 @@ func (w *watcher) markExempt(whole time.Time) (over []*exemption) {
 
 		hasEnded := e.recovered || !e.ended.IsZero()
 		e.closed = e.closed || hasEnded && whole.After(e.ended)
-		if e.closed && !isPending {
+		isOver := e.closed && !isPending
+		if isOver {
 			over = append(over, e)
 		}
-		return e.closed && !isPending
+		return isOver
 	})
 	return over
 }
@@ -97,7 +149,7 @@ func (w *watcher) markExempt(whole time.Time) (over []*exemption) {
 // endExemption reports a mass deletion, and deletes the run's record.
 func (w *watcher) endExemption(e *exemption) {
 	r := w.r
-	text := r.massDeletion(e.Task, e.Fence)
+	text := r.massDeletion(e)
 
 	// Such a task has said that it may delete files, so only its output mentions them.
 	if text != "" && !e.Direct {
@@ -115,20 +167,24 @@ func (w *watcher) endExemption(e *exemption) {
 
 // massDeletion says how to restore the files whose deletion this folder has published since a run was claimed. It returns "" unless they
 // are so many that they would otherwise have needed confirmation. The text begins with a time, so that later ones sort last.
-func (r *replica) massDeletion(task string, fence uint64) string {
+func (r *replica) massDeletion(e *exemption) string {
 	v := r.libs.cfg.Node.View()
 	row := v.LibraryByID(r.id)
 	if row == nil {
 		return ""
 	}
 
-	gone := DeletedBy(v, row, r.diskNumber(), fence)
+	r.mu.Lock()
+	beside := e.Beside
+	r.mu.Unlock()
+
+	gone := DeletedBy(v, row, r.diskNumber(), e.Fence, beside)
 	if gone.Files < manyGone || gone.Files <= row.Files {
 		return ""
 	}
 	return fmt.Sprintf("after %s, %d files were deleted during task %q; to reset their whole folder, which also undoes results and "+
 		"later deliveries, run usher file restore %s --at %[1]s; for single files, run usher file list --deleted %[5]s and "+
-		"usher file restore %[5]s/PATH@REVISION", gone.After, gone.Files, task, gone.Folder, r.name)
+		"usher file restore %[5]s/PATH@REVISION", gone.After, gone.Files, e.Task, gone.Folder, r.name)
 }
 
 // Deletions describes deleted files, with the arguments of the command that restores them.
@@ -139,13 +195,18 @@ type Deletions struct {
 }
 
 // DeletedBy returns the deletions that the replica with a Carrier.Number has found in its folder, and published since a revision.
-func DeletedBy(v fsm.View, l *fsm.Library, disk, since uint64) Deletions {
+// except maps the first revision of each range to leave out to its last.
+func DeletedBy(v fsm.View, l *fsm.Library, disk, since uint64, except map[uint64]uint64) Deletions {
 	var gone []string
 	var first fsm.Stamp
 	for row := range v.FilesSince(l.ID(), since) {
 		is, there := row.Present()
 		foundHere := strings.HasPrefix(is.By, "node:") && fileOf(row).From == disk
-		if there || !foundHere || folder.IsDirEntry(row.Path) {
+		isExcepted := false
+		for from, to := range except {
+			isExcepted = isExcepted || from <= is.Revision && is.Revision <= to
+		}
+		if there || !foundHere || isExcepted || folder.IsDirEntry(row.Path) {
 			continue
 		}
 		if len(gone) == 0 {

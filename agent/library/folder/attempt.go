@@ -16,6 +16,8 @@ type Attempt struct {
 	Only []string `json:"only,omitempty"`
 	// Waiting lists, in sorted order, the deletions that were unpublished when the run began.
 	Waiting []string `json:"waiting,omitempty"`
+	// Beside maps the fence of each overlapping run that says it is direct to the last revision that may have its deletions.
+	Beside map[uint64]uint64 `json:"beside,omitempty"`
 }
 
 // attemptSuffix ends the name of an Attempt's file among the records of runs. Earlier releases ignore that file.

@@ -37,6 +37,17 @@ func (f *Folder) BeginRun(fence uint64, patterns []string) error {
 	return f.writeSynced(runName(fence), b)
 }
 
+// consumesSuffix ends the name of the empty file that MarkConsuming adds to a record. Earlier releases ignore that file.
+const consumesSuffix = ".consumes"
+
+// MarkConsuming durably adds to a run's record that its output may be all that is left of its input.
+func (f *Folder) MarkConsuming(fence uint64) error {
+	return f.writeSynced(runName(fence)+consumesSuffix, nil)
+}
+
+// IsConsuming reports whether MarkConsuming was called for an unfinished run.
+func (f *Folder) IsConsuming(fence uint64) bool { return !f.IsGone(runName(fence) + consumesSuffix) }
+
 // EndRun deletes the record that BeginRun made.
 func (f *Folder) EndRun(fence uint64) error {
 	f.sparing.Lock()
@@ -46,10 +57,11 @@ func (f *Folder) EndRun(fence uint64) error {
 		return err
 	}
 
-	// Earlier releases kept these files beside the record.
-	return errors.Join(
-		ignore(f.root.Remove(runName(fence)+".program"), fs.ErrNotExist),
-		ignore(f.root.Remove(runName(fence)+".tasks"), fs.ErrNotExist))
+	var err error
+	for _, suffix := range []string{consumesSuffix, ".program", ".tasks"} { // Earlier releases kept the last two beside the record.
+		err = errors.Join(err, ignore(f.root.Remove(runName(fence)+suffix), fs.ErrNotExist))
+	}
+	return err
 }
 
 func runName(fence uint64) string { return runs + "/" + strconv.FormatUint(fence, 10) }

@@ -90,6 +90,7 @@ const (
 
 	LevelInterruptions = 16 // direct programs and apps wait for a node that has their unpublished work
 	LevelReadOnlyApps  = 16 // a deployment makes the folder of an app without the key data read-only
+	LevelEscapes       = 16 // every writable library escapes the names that it cannot have
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

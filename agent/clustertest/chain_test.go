@@ -103,7 +103,7 @@ func TestTaskChainStopsAtUnpublishedFile(t *testing.T) {
 			case "unrelated":
 				return n.write("small", fmt.Sprint(q.Fence))
 			case "invalid":
-				return n.write("what?", "x")
+				return n.write(strings.Repeat("?", 90), "x") // It is too long to be escaped.
 			}
 			return n.write(q.Task+".qvd", strings.Repeat("x", 200))
 		})
@@ -120,7 +120,7 @@ func TestTaskChainStopsAtUnpublishedFile(t *testing.T) {
 		if o := w.run("alone"); o.State != "failed" || !strings.Contains(o.Output, `"alone.qvd" is not published`) {
 			t.Errorf("the same without dependents: %s, output %q; want a failure whose output names the file", o.State, o.Output)
 		}
-		if o := w.run("invalid"); o.State != "failed" || o.Attempt != 1 || !strings.Contains(o.Output, `"what?" is not published`) {
+		if o := w.run("invalid"); o.State != "failed" || o.Attempt != 1 || !strings.Contains(o.Output, `???" is not published`) {
 			t.Errorf("a run that writes an invalid name: %s in attempt %d, output %q; want one failure that names it", o.State, o.Attempt, o.Output)
 		}
 		if o := w.run("unrelated"); o.State != "succeeded" {

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -29,7 +28,7 @@ import (
 type importer struct {
 	*reloadCluster
 	plain   string
-	archive bool // it moves the files to names with a colon, instead of deleting them
+	archive bool // it moves the files to a directory whose name has a colon, instead of deleting them
 
 	haltAfter atomic.Int64 // if it is positive, the next attempt books that many files, reports its node, and waits for resume
 	halted    chan *Node
@@ -63,7 +62,7 @@ func (m *importer) book(dir string, limit int) error {
 	for _, name := range inbox {
 		err = errors.Join(err, appendTo(filepath.Join(dir, "out", "ledger"), filepath.Base(name)+"\n"))
 		if m.archive {
-			err = errors.Join(err, os.Rename(name, filepath.Join(dir, "out", "10:30 "+filepath.Base(name))))
+			err = errors.Join(err, moveIfThere(dir, "in/"+filepath.Base(name), "done/10:30/"+filepath.Base(name)))
 		} else {
 			err = errors.Join(err, os.Remove(name))
 		}
@@ -86,7 +85,7 @@ func (m *importer) deliver(round, files int) {
 	time.Sleep(10 * time.Second)
 }
 
-// wantSameFiles compares the folders of nodes with a plain directory, except for the names that cannot be published.
+// wantSameFiles compares the folders of nodes with a plain directory.
 func wantSameFiles(t *testing.T, plain string, nodes ...*Node) {
 	t.Helper()
 	texts := func(dir string) map[string]string {
@@ -95,7 +94,7 @@ func wantSameFiles(t *testing.T, plain string, nodes ...*Node) {
 			if name == ".usher" {
 				return fs.SkipDir
 			}
-			if err != nil || d.IsDir() || strings.Contains(name, ":") {
+			if err != nil || d.IsDir() {
 				return err
 			}
 			text, err := os.ReadFile(filepath.Join(dir, name))
@@ -143,6 +142,7 @@ func (m *importer) mustSucceed(o api.Occurrence) {
 
 func TestImporterBooksEachDeliveryOnceAsInOneDirectory(t *testing.T) {
 	t.Parallel()
+	const archives = "it archives under names that are escaped"
 	for name, round := range map[string]func(m *importer, halfway int){
 		"it is canceled, and run again at once on another node": func(m *importer, halfway int) {
 			m.runOnly(m.Node(2))
@@ -183,8 +183,7 @@ func TestImporterBooksEachDeliveryOnceAsInOneDirectory(t *testing.T) {
 			n.Start()
 			m.Settle()
 		},
-		"it archives under names that cannot be published": func(m *importer, _ int) {
-			m.archive = true
+		archives: func(m *importer, _ int) {
 			for _, n := range m.Up() {
 				m.runOnly(n)
 				m.mustSucceed(m.run("import"))
@@ -196,6 +195,7 @@ func TestImporterBooksEachDeliveryOnceAsInOneDirectory(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
 					m := newImporter(t)
+					m.archive = name == archives
 					rng := rand.New(rand.NewPCG(seed, 3))
 					for i, files := range []int{16, 25 + rng.IntN(30)} {
 						m.deliver(i, files)

@@ -266,7 +266,8 @@ func TestAbandonedNodePublishesNothingThatItHadLeft(t *testing.T) {
 				wantRefusal("it is running")
 				fault.begin(b, n)
 				testkit.OK(t, errors.Join(
-					n.write("notes/budget.txt", "a person's save"), n.write("inbox/a/39.csv", "an edit"), n.write("done/10:30.csv", "invalid"),
+					n.write("notes/budget.txt", "a person's save"), n.write("inbox/a/39.csv", "an edit"), n.write("done/10:30.csv", "escaped"),
+					n.write(strings.Repeat(":", 90), "invalid"),
 					n.write("new.db", "pages"), n.write("new.db-wal", "frames"), moveIfThere(n.documents(), "inbox/a/38.csv", "moved/38.csv"),
 				))
 				time.Sleep(time.Minute)
@@ -286,7 +287,8 @@ func TestAbandonedNodePublishesNothingThatItHadLeft(t *testing.T) {
 
 				for _, m := range b.Up() {
 					inbox, _ := filepath.Glob(filepath.Join(m.documents(), "inbox/a/*.csv")) // The pattern is valid.
-					left := m.file("documents/booked.csv") + m.file("documents/notes/budget.txt") + m.file("documents/moved/38.csv")
+					left := m.file("documents/booked.csv") + m.file("documents/notes/budget.txt") + m.file("documents/moved/38.csv") +
+						m.file("documents/done/10:30.csv")
 					if left != "" || len(inbox) != bookings {
 						t.Errorf("%s has %q and %d deliveries, want nothing and %d", m.Name, left, len(inbox), bookings)
 					}

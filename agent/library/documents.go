@@ -14,15 +14,23 @@ import (
 // This file handles the documents that an engine runs as processes, and whose files with one writer are whatever those processes save.
 // See ADR 0096 and 0097.
 
-// escapes implements folder.Config.Escapes. Names are escaped only in a top-level directory in which all files have one writer.
+// escapes implements folder.Config.Escapes. A name that differs from another only in case is escaped only where all files have one writer.
+// Elsewhere, it is usually a rename, which must not leave the file with an escaped name.
 func (r *replica) escapes(dir, name string) bool {
 	v := r.libs.cfg.Node.View()
-	if !HasOneWriter(v, r.id, topOf(dir+"/")) {
+	isStored := func() bool { return spellingOf(v, r.id, folder.EscapeIn(dir, name)) != "" }
+
+	switch {
+	case dir != "." && HasOneWriter(v, r.id, topOf(dir+"/")):
+		other := spellingOf(v, r.id, dir+"/"+name)
+		hasOtherCase := other != "" && other != dir+"/"+name
+		return !folder.IsPortable(name) || hasOtherCase || isStored()
+	case v.FeatureLevel() < fsm.LevelEscapes, folder.IsPortable(name):
 		return false
+	case r.isWritable(): // If escaping makes the path too long, the warning should show the name that its writer knows.
+		return fsm.CheckPath(folder.EscapeIn(dir, name)) == nil
 	}
-	path := dir + "/" + name
-	other := spellingOf(v, r.id, path)
-	return checkName("dir/"+name) != nil || other != "" && other != path || spellingOf(v, r.id, dir+"/"+folder.Escape(name)) != ""
+	return isStored() // The library may have been writable.
 }
 
 // HasOneWriter reports whether a library's patterns cover any file in a directory, whatever its name.

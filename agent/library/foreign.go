@@ -81,8 +81,15 @@ func declaredIn(v fsm.View, library string) (patterns []string) {
 	return patterns
 }
 
-// matchesAny reports whether a path matches one of some case-folded patterns.
+// matchesAny reports whether a path matches one of some case-folded patterns, as it is stored or as its writer has named it.
 func matchesAny(patterns []string, name string) bool {
+	if original := folder.Original(name); original != name && matchesOne(patterns, original) {
+		return true
+	}
+	return matchesOne(patterns, name)
+}
+
+func matchesOne(patterns []string, name string) bool {
 	name = fsm.FoldPath(name)
 	return slices.ContainsFunc(patterns, func(pattern string) bool { return glob.Matches(pattern, name) })
 }

@@ -43,13 +43,20 @@ func idOfNode(i int) peer.ID { return peer.ID(strings.Repeat(string(rune('a'+i-1
 func ipOf(i int) string { return fmt.Sprintf("10.0.0.%d", i) }
 
 // newCluster creates a cluster with n nodes and a library named "documents".
-func newCluster(t *testing.T, n int) *cluster {
+func newCluster(t *testing.T, n int) *cluster { return newClusterAt(t, n, fsm.FeatureLevel) }
+
+// unfitName is a name that no library can have, because it is too long once it is escaped.
+const unfitName = "10:30" + colons + colons + colons
+
+const colons = "::::::::::::::::::::::::::::::"
+
+func newClusterAt(t *testing.T, n int, level uint32) *cluster {
 	t.Helper()
 	c := &cluster{t: t, net: memnet.New(), fsm: fsm.New(fsm.Options{})}
 	row := func(i int) fsm.Node {
 		return fsm.Node{
 			ID: idOfNode(i), Name: fmt.Sprintf("n%d", i), Class: peer.ClassServer, Weight: peer.DefaultWeight,
-			Addr: ipOf(i) + ":14747", FeatureLevel: fsm.FeatureLevel,
+			Addr: ipOf(i) + ":14747", FeatureLevel: level,
 		}
 	}
 	token := fsm.JoinToken{ID: "join", Hash: make([]byte, 32), Uses: 9, Expires: fsm.StampOf(time.Now().Add(time.Hour))}

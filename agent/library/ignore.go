@@ -1,14 +1,12 @@
 package library
 
-import (
-	"slices"
-
-	"github.com/ushercluster/usher/agent/base/glob"
-	"github.com/ushercluster/usher/fsm"
-)
+import "github.com/ushercluster/usher/fsm"
 
 // Ignores reports whether a path matches one of a library's ignore patterns. Like library paths, the match is case-insensitive.
 func Ignores(patterns []string, path string) bool {
-	folded := fsm.FoldPath(path)
-	return slices.ContainsFunc(patterns, func(p string) bool { return glob.Matches(fsm.FoldPath(p), folded) })
+	folded := make([]string, len(patterns))
+	for i, pattern := range patterns {
+		folded[i] = fsm.FoldPath(pattern)
+	}
+	return matchesAny(folded, path)
 }

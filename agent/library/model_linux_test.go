@@ -23,6 +23,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -205,7 +206,8 @@ func (m *model) operate(n *machine, is tree) {
 		{"mv " + file + " " + fresh, func() error { return os.Rename(at(file), at(fresh)) }},
 		{"mv " + folder + " " + fresh, func() error { return os.Rename(at(folder), at(fresh)) }},
 		{"change the case of " + either, func() error { return os.Rename(at(either), at(otherCase(either))) }},
-		{"give a bad name to " + either, func() error { return os.Rename(at(either), at(either+":")) }},
+		{"give a bad name to " + either, func() error { return os.Rename(at(either), at(either+unfitName)) }},
+		{"give a name that is escaped to " + either, func() error { return os.Rename(at(either), at(either+":")) }},
 		{"ln " + file + " " + fresh, func() error { return os.Link(at(file), at(fresh)) }},
 		{"chmod " + file, func() error { return os.Chmod(at(file), pick[fs.FileMode](m.rng, 0o600, 0o700)) }},
 		{"touch " + file, func() error { return os.Chtimes(at(file), time.Time{}, time.Unix(1e9, 0)) }},
@@ -235,7 +237,7 @@ func (m *model) checkSaves() {
 			kept[n.file(a.Kept)] = true
 		}
 		for _, r := range status.Refused {
-			kept[n.file(r.Path)] = true
+			kept[n.file(folder.OnDisk(r.Path))] = true
 		}
 	}
 	for text := range m.saved {
@@ -265,8 +267,8 @@ func (m *model) checkRefusedRename(n *machine) {
 		if is[p].Dir || other.file(p) != is[p].Text || len(n.status().Refused) > 0 {
 			continue
 		}
-		n.move(p, p+"?")
-		m.log = append(m.log, fmt.Sprintf("n%d: mv %s %[2]s?", n.i, p))
+		n.move(p, p+unfitName)
+		m.log = append(m.log, fmt.Sprintf("n%d: mv %s %s", n.i, p, p+unfitName))
 		if m.pause(20 * time.Second); other.file(p) != is[p].Text {
 			m.failf("a refused rename has deleted %s", p)
 		}
@@ -281,9 +283,9 @@ func (m *model) repair() (some bool) {
 		for _, r := range status.Refused {
 			m.saves++
 			m.log = append(m.log, fmt.Sprintf("n%d: repair %s: %s", n.i, r.Path, r.Why))
-			if os.Rename(filepath.Join(n.dir, r.Path), filepath.Join(n.dir, fmt.Sprint("renamed", m.saves))) != nil {
+			if os.Rename(filepath.Join(n.dir, folder.OnDisk(r.Path)), filepath.Join(n.dir, fmt.Sprint("renamed", m.saves))) != nil {
 				// If the path cannot be renamed, it is the entry of an empty directory.
-				_ = os.Remove(filepath.Join(n.dir, path.Dir(r.Path)))
+				_ = os.Remove(filepath.Join(n.dir, path.Dir(folder.OnDisk(r.Path))))
 			}
 		}
 		for _, a := range status.Aside {

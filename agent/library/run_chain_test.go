@@ -126,7 +126,9 @@ func TestFlushPublishesUndeclaredOutputOfARun(t *testing.T) {
 			a.c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 4})
 			a.write("f", "newer")
 		}, "old||<nil>"},
-		"an invalid name": {func(a, _ *machine) { a.write("p=Acme Inc./a", "x") }, `old||library documents: "p=Acme Inc./a" is not published`},
+		"an invalid name": {
+			func(a, _ *machine) { a.write(unfitName+"/a", "x") }, `old||library documents: "` + unfitName + `/a" is not published`,
+		},
 		"a commit to a write-ahead log": {func(a, _ *machine) {
 			a.write("a.db", "main")
 			a.write("a.db-wal", "commit")

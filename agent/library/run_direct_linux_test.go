@@ -88,8 +88,8 @@ func TestDirectRunFailsOnlyForFilesThatItsDependentsWouldLack(t *testing.T) {
 		blocks  bool
 		earlier bool // the change precedes the run
 	}{
-		"an invalid name":         {change: func(a, _ *machine) { saveAsPerson(a.c.t, a.dir, "10:30", "x") }, path: "10:30", blocks: true},
-		"an earlier invalid name": {change: func(a, _ *machine) { a.write("10:30", "x") }, path: "10:30", earlier: true},
+		"an invalid name":         {change: func(a, _ *machine) { saveAsPerson(a.c.t, a.dir, unfitName, "x") }, path: unfitName, blocks: true},
+		"an earlier invalid name": {change: func(a, _ *machine) { a.write(unfitName, "x") }, path: unfitName, earlier: true},
 		"a refused file":          {change: func(a, _ *machine) { a.write("big", strings.Repeat("x", 200)) }, path: "big", blocks: true},
 		"a journal":               {change: func(a, _ *machine) { a.write("a.db", "x"); a.write("a.db-journal", "y") }, path: "a.db", blocks: true},
 		"a link":                  {change: func(a, _ *machine) { testkit.OK(a.c.t, os.Symlink("f", a.at("link"))) }, path: "link"},
@@ -149,7 +149,7 @@ func TestFileThatIsSavedAfterTheWorkFailsNoDirectRun(t *testing.T) {
 		// The run waits for the deletion in whichever folder comes first.
 		run := a.beginDirect()
 		inBoth(func(dir string) { testkit.OK(t, os.Remove(filepath.Join(dir, "in/order"))) })
-		time.AfterFunc(stableDeleted/2, func() { inBoth(func(dir string) { saveAsPerson(t, dir, "notes/10:30", "text") }) })
+		time.AfterFunc(stableDeleted/2, func() { inBoth(func(dir string) { saveAsPerson(t, dir, "notes/"+unfitName, "text") }) })
 		_, err := a.endProgram(run, true, true)
 		testkit.OK(t, err)
 	})
@@ -545,10 +545,10 @@ func TestDeletionsThatWaitHoldBackOnlyTheirOwnDirectoryDuringADirectRun(t *testi
 func TestDirectRunNamesADirectoryWithoutItsEntry(t *testing.T) {
 	withSharedFolders(t, nil, func(t *testing.T, a, _ *machine) {
 		run := a.beginDirect()
-		testkit.OK(t, os.Mkdir(a.at("10:30"), 0o700))
+		testkit.OK(t, os.Mkdir(a.at(unfitName), 0o700))
 		output, err := a.endProgram(run, true, false)
 		testkit.OK(t, err)
-		wantText(t, "the output", output, `"10:30/" is not published: "10:30/" cannot`)
+		wantText(t, "the output", output, fmt.Sprintf("%q is not published: %[1]q cannot", unfitName+"/"))
 	})
 }
 
@@ -595,11 +595,11 @@ func TestOnlyAConsumedFileLeavesOtherNodesForAnInvalidName(t *testing.T) {
 		direct, leaves bool
 		crashes        bool
 	}{
-		"it is archived":         {from: "in/a", to: "done/10:30", direct: true, leaves: true},
-		"before a crash":         {from: "in/a", to: "done/10:30", direct: true, leaves: true, crashes: true},
-		"outside a direct run":   {from: "in/a", to: "done/10:30"},
-		"it is renamed in place": {from: "in/a", to: "in/10:30", direct: true},
-		"its folder is renamed":  {from: "in", to: "Q3: final", direct: true},
+		"it is archived":         {from: "in/a", to: "done/" + unfitName, direct: true, leaves: true},
+		"before a crash":         {from: "in/a", to: "done/" + unfitName, direct: true, leaves: true, crashes: true},
+		"outside a direct run":   {from: "in/a", to: "done/" + unfitName},
+		"it is renamed in place": {from: "in/a", to: "in/" + unfitName, direct: true},
+		"its folder is renamed":  {from: "in", to: unfitName, direct: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSharedFolders(t, []string{"in/a", "order", "done/b", "another"}, func(t *testing.T, a, b *machine) {

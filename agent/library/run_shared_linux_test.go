@@ -56,7 +56,7 @@ func TestShortRunEndsPromptlyBesideAnImporterWithAnOpenResult(t *testing.T) {
 }
 
 func TestReloadAnswersOnlyForItsDeclaredPaths(t *testing.T) {
-	for path, fails := range map[string]bool{"qvd/10:30": true, "notes/10:30": false} {
+	for path, fails := range map[string]bool{"qvd/" + unfitName: true, "notes/" + unfitName: false} {
 		withSharedFolders(t, numbered("qvd", 25), func(t *testing.T, a, _ *machine) {
 			run, err := a.beginRun(RunConfig{Writes: []string{"documents/qvd/*"}})
 			testkit.OK(t, err)

@@ -162,7 +162,7 @@ func TestDatabaseSideFilesAreNotReplicated(t *testing.T) {
 }
 
 func TestRejectedRenameKeepsFilesOnOtherNodes(t *testing.T) {
-	for _, to := range []string{"Reports: 2026", "Ma\u0308rz", "M\xe4rz", "TAKEN"} {
+	for _, to := range []string{unfitName, strings.Repeat("a\u0308", 40), strings.Repeat("\xe4", 90), "TAKEN"} {
 		withSharedFolders(t, []string{"Reports/a", "one", "Reports/b", "two", "taken/x", "three"}, func(_ *testing.T, a, b *machine) {
 			a.move("Reports", to)
 			sleepAndSettle(5 * time.Second)

@@ -327,7 +327,7 @@ func TestRejectedFilesAreListedAndBlockNoOthers(t *testing.T) {
 			a.write(fmt.Sprint("good", i), "one")
 		}
 		a.write("sales", "in another case")
-		a.write("what?", "not on Windows")
+		a.write("what"+unfitName, "not on Windows")
 		c.eventually(time.Minute, "the others", func() bool { return b.file("good0")+b.file("good9") == "oneone" })
 		c.eventually(time.Minute, "list of the rejected files", func() bool {
 			s, err := a.Status(c.library().ID())

@@ -586,15 +586,24 @@ func TestGetRestoresEscapedNamesAndPutRecognizesThem(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux allows all names")
 	}
-	have := map[string]string{"app/%esc%10%3A30.csv": "one", "app/%esc%%41/x": "two", "app/a/x": "three", "app/%esc%.%2E/x": "four"}
-	f, l, dir := newFixture(t), newFakeLibrary(t, have), t.TempDir()
-	_, out, err := l.run(f, "file", "get", "documents/app", dir)
-	want := map[string]string{"10:30.csv": "one", "A/x": "two", "a/x": "three", "%esc%.%2E/x": "four"}
-	if got := readFiles(t, dir); !cmp.Equal(got, want) {
-		t.Errorf("file get wrote %v, want %v: %s%s", got, want, out, err)
-	}
-	if code, out, err := l.run(f, "file", "put", dir, "documents/app", "--delete"); code != 0 || len(l.changes) > 0 {
-		t.Errorf("file put of the same files: exit %d, %s%s; want exit 0 and no change", code, out, err)
+	for folder, test := range map[string]struct{ have, want map[string]string }{
+		"documents/app": {
+			map[string]string{"app/%esc%10%3A30.csv": "one", "app/%esc%%41/x": "two", "app/a/x": "three", "app/%esc%.%2E/x": "four"},
+			map[string]string{"10:30.csv": "one", "A/x": "two", "a/x": "three", "%esc%.%2E/x": "four"},
+		},
+		"documents": {
+			map[string]string{"%esc%~10%3A30/x": "one", "%esc%10%3A30": "two"},
+			map[string]string{"10:30/x": "one", "%esc%10%3A30": "two"},
+		},
+	} {
+		f, l, dir := newFixture(t), newFakeLibrary(t, test.have), t.TempDir()
+		_, out, err := l.run(f, "file", "get", folder, dir)
+		if got := readFiles(t, dir); !cmp.Equal(got, test.want) {
+			t.Errorf("file get wrote %v, want %v: %s%s", got, test.want, out, err)
+		}
+		if code, out, err := l.run(f, "file", "put", dir, folder, "--delete"); code != 0 || len(l.changes) > 0 {
+			t.Errorf("file put of the same files: exit %d, %s%s; want exit 0 and no change", code, out, err)
+		}
 	}
 }
 

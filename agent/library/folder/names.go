@@ -9,13 +9,32 @@ import (
 	"unicode"
 
 	"golang.org/x/text/unicode/norm"
+
+	"github.com/ushercluster/usher/fsm"
 )
 
-// Apps choose names that a library cannot have, such as "10:30.csv", or "Photo.JPG" beside "photo.jpg". The library stores such a name
+// Programs choose names that a library cannot have, such as "10:30.csv", or "Photo.JPG" beside "photo.jpg". The library stores such a name
 // escaped, and a folder on Linux has the original. All paths in this package are the library's, until they reach the disk.
 
 // escapedPrefix begins an escaped name. It is so unusual that no file of an earlier release is mistaken for one.
 const escapedPrefix = "%esc%"
+
+// topPrefix replaces escapedPrefix at the top level, where a stored name with that prefix has always stood for itself. Escape never
+// returns a name that begins like this.
+const topPrefix = escapedPrefix + "~"
+
+// IsPortable reports whether a library can have a name without escaping it.
+func IsPortable(name string) bool {
+	return fsm.CheckPath("dir/"+name) == nil && norm.NFC.IsNormalString(name)
+}
+
+// EscapeIn returns the library's path for a name that is escaped in a directory. The top level is ".".
+func EscapeIn(dir, name string) string {
+	if dir == "." {
+		return topPrefix + strings.TrimPrefix(Escape(name), escapedPrefix)
+	}
+	return dir + "/" + Escape(name)
+}
 
 // Escape returns a name that is valid on all systems unless it is too long, and differs from all other results in more than case.
 func Escape(name string) string {
@@ -48,12 +67,37 @@ func unescape(name string) string {
 	return original
 }
 
-// onDisk converts a path of the library to the one in the folder. Top-level names are never escaped.
-func onDisk(name string) string {
-	if !strings.Contains(name, "/"+escapedPrefix) || runtime.GOOS != "linux" || strings.HasPrefix(name, own+"/") {
+// unescapeTop is unescape for the top level. It restores only names that need escaping, so none leads to usher's own directory.
+func unescapeTop(name string) string {
+	rest, ok := strings.CutPrefix(name, topPrefix)
+	if !ok {
 		return name
 	}
+
+	original := unescape(escapedPrefix + rest)
+	isEscape := original != escapedPrefix+rest
+	if isEscape && (!IsPortable(original) || unescapeTop(original) != original) {
+		return original
+	}
+	return name
+}
+
+// onDisk converts a path of the library to the one in the folder.
+func onDisk(name string) string {
+	if runtime.GOOS != "linux" || strings.HasPrefix(name, own+"/") {
+		return name
+	}
+	return Original(name)
+}
+
+// Original returns a library's path with the names that its writer has chosen.
+func Original(name string) string {
+	if !strings.Contains(name, escapedPrefix) {
+		return name
+	}
+
 	parts := strings.Split(name, "/")
+	parts[0] = unescapeTop(parts[0])
 	for i := 1; i < len(parts); i++ {
 		parts[i] = unescape(parts[i])
 	}
@@ -68,14 +112,25 @@ func baseOnDisk(name string) string { return path.Base(onDisk(name)) }
 
 // pathOf returns the library's path for a name on the disk. dir is the library's path of its directory.
 func (f *Folder) pathOf(dir, base string) string {
-	if dir == "." || runtime.GOOS != "linux" {
-		return path.Join(dir, base)
+	plain := path.Join(dir, base)
+	if runtime.GOOS != "linux" {
+		return plain
 	}
+
+	escapes := func(name string) bool { return f.cfg.Escapes != nil && f.cfg.Escapes(dir, name) }
 	database := DatabaseOf(base) // A side file must keep the name of its database.
-	if unescape(base) != base || f.cfg.Escapes != nil && (f.cfg.Escapes(dir, base) || database != base && f.cfg.Escapes(dir, database)) {
-		base = Escape(base)
+	if looksEscaped(dir, base) || escapes(base) || database != base && escapes(database) {
+		return EscapeIn(dir, base)
 	}
-	return dir + "/" + base
+	return plain
+}
+
+// looksEscaped reports whether a name on the disk would stand for another one if the library stored it unchanged.
+func looksEscaped(dir, base string) bool {
+	if dir == "." {
+		return unescapeTop(base) != base
+	}
+	return unescape(base) != base
 }
 
 // pathFromDisk reverses onDisk.

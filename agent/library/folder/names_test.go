@@ -32,7 +32,10 @@ func TestEscapedNamesArePortableDistinctAndReversible(t *testing.T) {
 }
 
 func TestEscapedNameCannotLeaveItsDirectory(t *testing.T) {
-	for _, path := range []string{"app/%esc%%2E%2E/x", "app/%esc%%2E", "app/%esc%a%2Fb", "app/%esc%", "app/%esc%%00", "%esc%.usher/%zz"} {
+	for _, path := range []string{
+		"app/%esc%%2E%2E/x", "app/%esc%%2E", "app/%esc%a%2Fb", "app/%esc%", "app/%esc%%00", "%esc%.usher/%zz",
+		"%esc%~.usher/index", "%esc%~%2E%2E", "%esc%~.%2E/x", "%esc%~a%2F%3A", "%esc%~", "%esc%~plain", "%esc%10%3A30",
+	} {
 		if got := onDisk(path); got != path {
 			t.Errorf("onDisk(%q) = %q, want it unchanged", path, got)
 		}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"iter"
 	"maps"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -159,7 +160,7 @@ func (w *Watcher) newScan(files int) *scan {
 // pathOf is Folder.pathOf with a shortcut for the files that are known.
 func (w *Watcher) pathOf(dir, base string) string {
 	plain := path.Join(dir, base)
-	if _, known := w.agreed[plain]; known && unescape(base) == base {
+	if _, known := w.agreed[plain]; known && !looksEscaped(dir, base) {
 		return plain
 	}
 	return w.f.pathOf(dir, base)
@@ -195,7 +196,7 @@ func (w *Watcher) compareAll(s *scan, expected iter.Seq[string], began time.Time
 		}
 	}
 	w.f.withDatabases(doubtful)
-	paths, moved := w.f.examinable(doubtful, out.Skipped)
+	paths, targets := w.f.examinable(doubtful, out.Skipped)
 	slices.Sort(paths)
 	had, err := w.f.idx.lookup(paths)
 	if err != nil {
@@ -203,7 +204,8 @@ func (w *Watcher) compareAll(s *scan, expected iter.Seq[string], began time.Time
 		return out, err
 	}
 	for i, path := range paths {
-		switch c, changed := w.f.compare(path, had[i], moved[out.Skipped.hiderOf(path)]); {
+		isMoved := had[i].hasMovedTo(targets[out.Skipped.hiderOf(path)])
+		switch c, changed := w.f.compare(path, had[i], isMoved); {
 		// The library has deleted the directory's entry, but the directory still contains files, so it must not be reported as new.
 		case changed && IsDirEntry(path) && !c.Gone && !w.dirs[strings.TrimSuffix(path, "/"+dirEntry)]:
 			w.forget(path)
@@ -230,28 +232,43 @@ func (w *Watcher) compareAll(s *scan, expected iter.Seq[string], began time.Time
 	return out, nil
 }
 
-// examinable leaves out the paths whose state is unknown, because a scan has skipped them. A link to another place in the folder hides
-// nothing: the files are published under that name, and their old names would stay outdated on other nodes. moved is true for such links.
-func (f *Folder) examinable(all map[string]bool, skipped Skipped) (paths []string, moved map[string]bool) {
-	moved = map[string]bool{}
+// examinable leaves out the paths whose state is unknown, because a scan has skipped them. A link to another place in the folder does not
+// hide what has moved there, or the old names would stay outdated on other nodes. targets has the result of innerTarget by skipped path.
+func (f *Folder) examinable(all map[string]bool, skipped Skipped) (paths []string, targets map[string]fs.FileInfo) {
+	targets = map[string]fs.FileInfo{}
 	for name := range all {
 		hider := skipped.hiderOf(name)
-		if _, isKnown := moved[hider]; !isKnown {
-			moved[hider] = skipped[hider] == NotRegular && f.isInnerLink(hider)
+		if _, isKnown := targets[hider]; !isKnown && skipped[hider] == NotRegular {
+			targets[hider] = f.innerTarget(hider)
 		}
-		if hider == "" || moved[hider] {
+
+		target := targets[hider]
+		mayHaveMoved := target != nil && (target.IsDir() || name == hider)
+		if hider == "" || mayHaveMoved {
 			paths = append(paths, name)
 		}
 	}
-	return paths, moved
+	return paths, targets
 }
 
-// isInnerLink reports whether a path is a symbolic link that leads to another place in the folder.
-func (f *Folder) isInnerLink(name string) bool {
+// innerTarget returns the metadata of what a symbolic link leads to, or nil unless that is another place in the folder.
+func (f *Folder) innerTarget(name string) fs.FileInfo {
 	top, errTop := filepath.EvalSymlinks(f.cfg.Dir)
 	link := filepath.Join(top, onDisk(name))
 	target, errTarget := filepath.EvalSymlinks(link)
-	return errTop == nil && errTarget == nil && target != link && strings.HasPrefix(target, top+string(filepath.Separator))
+	isInside := target != link && strings.HasPrefix(target, top+string(filepath.Separator))
+	if errTop != nil || errTarget != nil || !isInside {
+		return nil
+	}
+
+	info, _ := os.Lstat(target) //nolint:errcheck // it is nil then
+	return info
+}
+
+// hasMovedTo reports whether a recorded file has moved to the target of a link, which may be nil. A link to another file does not count,
+// because tools replace duplicates with such links.
+func (r record) hasMovedTo(target fs.FileInfo) bool {
+	return target != nil && (target.IsDir() || r.Deleted || r.Inode != 0 && r.Inode == statOf(target).Inode)
 }
 
 // compare compares a path with its record. A path that cannot be examined counts as unchanged. isMoved means that a link has replaced the

@@ -24,7 +24,7 @@ func (w *walker) pathOf(rel string) string {
 		return path.Clean(out)
 	}
 	for name := range strings.SplitSeq(rel, "/") {
-		escaped := out + "/" + folder.Escape(name)
+		escaped := folder.EscapeIn(path.Clean(out), name)
 		isAppData := w.library.Name == api.AppDataLibrary && out != ""
 		if w.spelled[fsm.FoldPath(escaped)] != "" || isAppData && fsm.CheckPath("app/"+name) != nil {
 			out = escaped

@@ -125,18 +125,23 @@ func (c *EndInterruptions) apply(t *tx) *Error {
 	}
 
 	for _, old := range interruptions {
-		row := *old // Modified stays, because the node is working on its other libraries meanwhile.
-		row.Libraries = slices.DeleteFunc(slices.Clone(old.Libraries), func(id uint64) bool { return id == c.Library })
-
-		switch {
-		case old.Modified > c.Seen:
-		case len(row.Libraries) == 0:
-			t.del(tableInterruptions, old)
-		default:
-			t.put(tableInterruptions, &row)
+		if old.Modified <= c.Seen {
+			t.endInterruptionIn(old, c.Library)
 		}
 	}
 	return nil
+}
+
+// endInterruptionIn removes a library from an interruption, which ends with its last one.
+func (t *tx) endInterruptionIn(old *Interruption, library uint64) {
+	row := *old // Modified stays, because the node is working on its other libraries meanwhile.
+	row.Libraries = slices.DeleteFunc(slices.Clone(old.Libraries), func(id uint64) bool { return id == library })
+
+	if len(row.Libraries) == 0 {
+		t.del(tableInterruptions, old)
+	} else {
+		t.put(tableInterruptions, &row)
+	}
 }
 
 // AbandonWork is an operator's order to put a lost node on standby, and to go on without the work that only it has.

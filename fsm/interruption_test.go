@@ -131,3 +131,18 @@ func TestInterruptionEndsOnlyOnceItsNodeHasDealtWithEachLibrary(t *testing.T) {
 		t.Errorf("after both libraries, %+v is left, want nothing", left[0])
 	}
 }
+
+func TestInterruptionEndsWithItsLastLibrary(t *testing.T) {
+	h := newHistory(t, LevelInterruptions)
+	second := h.must(&PutLibrary{Name: "m", Mode: ModeFolder, Copies: 1, Least: 1}).Revision
+	h.must(&ReportCarrier{Node: nodeID(1), Library: second, Disk: diskID('2'), Folder: "/m"})
+	h.must(programTask("a", "", WritesDirect))
+	h.lose(h.start(&RequestRun{Task: "a"}, "a"))
+
+	for i, name := range []string{"m", h.library().Name} {
+		h.must(&RemoveLibrary{Name: name})
+		if got := len(h.f.View().Interruptions()); got != 1-i {
+			t.Errorf("after the removal of library %s, there are %d interruptions, want %d", name, got, 1-i)
+		}
+	}
+}

@@ -478,6 +478,9 @@ func (c *RemoveLibrary) apply(t *tx) *Error {
 	t.del(tableLibraries, old)
 	t.putOneWriter(old.ID(), nil)
 	t.dropDeployments(old)
+	for _, i := range viewOf(t.txn).Interruptions() {
+		t.endInterruptionIn(i, old.ID())
+	}
 	if row := get[*Retention](t.txn, tableRetention, bigEndian(old.ID())); row != nil {
 		t.del(tableRetention, row)
 	}

@@ -21,7 +21,8 @@ import (
 
 const bookings = 40
 
-// bookkeeping is a cluster whose task import books its inbox into a ledger that stays open. The other programs do nothing.
+// bookkeeping is a cluster whose task import books its inbox into a ledger that stays open. The program insert leaves a
+// journal, and the others do nothing.
 type bookkeeping struct {
 	*reloadCluster
 	mu     sync.Mutex
@@ -34,11 +35,12 @@ func withBookkeeping(t *testing.T, test func(*testing.T, *bookkeeping)) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &bookkeeping{reloadCluster: &reloadCluster{}, ran: map[string][]*Node{}}
 		writes := map[string][]string{
-			"import": {"direct"}, "close": {"direct"}, "flaky": {"direct"}, "slow": nil, "undeclared": nil, "mail": {"none"},
+			"import": {"direct"}, "close": {"direct"}, "flaky": {"direct"}, "insert": {"direct"},
+			"slow": nil, "undeclared": nil, "mail": {"none"},
 		}
 		b.Cluster = New(t, 3, func(n *Node) {
 			work := func(ctx context.Context, name string) error { return b.work(ctx, n, name) }
-			offerPrograms(n, work, "import", "close", "flaky", "slow", "undeclared", "mail")
+			offerPrograms(n, work, "import", "close", "flaky", "insert", "slow", "undeclared", "mail")
 		})
 		b.withLibrary("documents")
 		b.makeWritable(0)
@@ -65,6 +67,9 @@ func (b *bookkeeping) work(ctx context.Context, n *Node, program string) error {
 		return errors.New("a driver is missing")
 	case program == "slow":
 		return cadence.Sleep(ctx, time.Minute)
+	case program == "insert":
+		journal, written := filepath.Join(n.documents(), "rows.duckdb.wal"), time.Now().Add(time.Second)
+		return errors.Join(n.write("rows.duckdb", "pages"), n.write("rows.duckdb.wal", "rows"), os.Chtimes(journal, written, written))
 	case program != "import":
 		return nil
 	}
@@ -246,6 +251,59 @@ func TestGroupWaitsForAJournalThatItsRunMayHaveLeft(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestJournalOfASuccessfulRunKeepsItsGroupAndWarnsAfterTwoMinutes(t *testing.T) {
+	withBookkeeping(t, func(t *testing.T, b *bookkeeping) {
+		n, other := b.begin("insert", 30*time.Second)
+		if o := other.Agent.View().LastOccurrence("insert"); o.State != fsm.OccurrenceSucceeded {
+			t.Fatalf("the run is %s, want a success", o.State)
+		}
+
+		b.succeeds(other.API().Drain(t.Context(), n.Name, api.StateChange{}))
+		b.wantRuns(other, map[string]bool{"close": false})
+		time.Sleep(50 * time.Second)
+		if text := interruptionAt(other); text != "" {
+			t.Errorf("within two minutes, the warning is %q, want none", text)
+		}
+		time.Sleep(40 * time.Second)
+		if text := interruptionAt(other); !strings.Contains(text, "task insert") {
+			t.Errorf("after two minutes, the warning is %q, want one about task insert", text)
+		}
+
+		testkit.OK(t, errors.Join(n.write("rows.duckdb", "pages, rows"), os.Remove(filepath.Join(n.documents(), "rows.duckdb.wal"))))
+		b.awaitIdle(other)
+		b.awaitFile("rows.duckdb", "pages, rows")
+		if ran := b.nodesOf("close"); len(ran) != 1 || ran[0] == n {
+			t.Errorf("task close has run %d times, want once, on another node", len(ran))
+		}
+	})
+}
+
+func TestOrderEndsTheWaitForARunningNodeWhoseReplicaIsStopped(t *testing.T) {
+	withBookkeeping(t, func(t *testing.T, b *bookkeeping) {
+		n, other := b.begin("import", 5500*time.Millisecond)
+		n.Crash()
+		testkit.OK(t, errors.Join(os.Rename(n.documents(), n.documents()+".unmounted"), os.Mkdir(n.documents(), 0o700)))
+		n.Start()
+		time.Sleep(3 * time.Minute)
+		if text, attempts := interruptionAt(other), len(b.nodesOf("import")); text == "" || attempts != 1 {
+			t.Fatalf("the warning is %q after %d attempts, want the group to wait", text, attempts)
+		}
+
+		abandon(other, n)
+		b.Eventually(5*time.Minute, "the retry", func() bool {
+			time.Sleep(time.Second)
+			return other.Agent.View().LastOccurrence("import").State == fsm.OccurrenceSucceeded
+		})
+
+		// With its disk back, the node must not publish the first attempt's half of the work.
+		n.Stop()
+		testkit.OK(t, errors.Join(os.RemoveAll(n.documents()), os.Rename(n.documents()+".unmounted", n.documents())))
+		n.Start()
+		b.awaitIdle(other)
+		b.wantLedger()
+	})
 }
 
 func TestAbandonedNodePublishesNothingThatItHadLeft(t *testing.T) {

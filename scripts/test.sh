@@ -29,7 +29,7 @@ address       all  the DNS server behind Unbound, and a floating address with ke
 edge          all  two edges in a DMZ, with a firewall, uploads, outages, sign-in, and killed doors and edges
 applications  all  Jupyter, Shiny and Streamlit behind the doors
 frameworks    all  each kind of app in Chromium, its jobs during deployments and drains, and builds with uv and renv
-qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js
+qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js; reloads that pass QVD files
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
 providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
 monitoring    all  alerts to a real mail server, and the rules and the dashboard in a real Prometheus
@@ -251,7 +251,10 @@ step_edge() {
 
 step_applications() { ./scripts/e2e/applications/run.sh && ./scripts/e2e/applications/run.sh --only apps; }
 
-step_qlik() { USHER_TESTS=e2e with 'node npm' gotest -run TestDriverAndMockAgreeWithQliksOwnClient ./agent/engine/qlik; }
+step_qlik() {
+  USHER_TESTS=e2e with 'node npm' gotest -run TestDriverAndMockAgreeWithQliksOwnClient ./agent/engine/qlik
+  USHER_TESTS=cluster gotest -run TestParallelQlikReloadsPassTheirQVDFilesDownAChain ./agent/clustertest
+}
 
 step_clients() {
   with linux ./scripts/e2e/clients/run.sh

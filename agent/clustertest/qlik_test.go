@@ -28,6 +28,8 @@ type senseCluster struct {
 	engines   map[string]net.Listener
 	saturated atomic.Pointer[Node]
 	reloads   chan string // such as "DoSave APP"
+
+	script atomic.Pointer[func(*Node, qliktest.Call)] // if set, it does what the apps' load scripts would
 }
 
 func newSenseCluster(t *testing.T) *senseCluster {
@@ -41,6 +43,9 @@ func newSenseCluster(t *testing.T) *senseCluster {
 		s.engines[n.Name] = qliktest.Serve(t, n.Host, "127.0.0.1:4747", site.TLS, &qliktest.Engine{
 			Takes: 10 * time.Second, Apps: []string{"app-" + n.Name}, Saturated: func() bool { return s.saturated.Load() == n },
 			OnCall: func(c qliktest.Call) {
+				if script := s.script.Load(); script != nil {
+					(*script)(n, c)
+				}
 				if strings.HasPrefix(c.Method, "Do") {
 					s.reloads <- c.Method + " " + c.App
 				}

@@ -22,76 +22,97 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Several direct programs work on the same files at once. Each of their steps is also made in one plain directory, in the same order.
+// Several direct programs work on the same files at once, while people save theirs. Each step is also made in one plain directory, in the
+// same order, and a fault ends the programs in both. So that directory is one machine with the same crashes.
 func TestDirectProgramsOnSharedFilesEndAsInOneDirectory(t *testing.T) {
 	t.Parallel()
-	withOffices(t, map[string]func(*office){
-		"nothing happens": func(o *office) { o.round(func(*Node) {}) },
-		"the leader changes": func(o *office) {
-			o.round(func(*Node) { o.succeeds(o.Node(1).API().MoveCentral(o.T.Context(), "")) })
-		},
-		"their node is drained": func(o *office) {
-			n := o.round(func(n *Node) { o.succeeds(n.API().Drain(o.T.Context(), n.Name, api.StateChange{})) })
+	withOffices(t, testtier.Size(1, 40), func(o *office, seed int) {
+		o.keepsOpen = true
+
+		// The first seed has the first three faults. Each round finds the programs where the last one has left them.
+		for i := range 3 {
+			fault := officeFaults[i]
+			if seed > 0 {
+				fault = officeFaults[o.rng.IntN(len(officeFaults))]
+			}
+
+			o.T.Log("round", i, "in which", fault.name)
+			n := o.round(func(n *Node) { fault.cause(o, n) })
+			wantSameFiles(o.T, o.plain, o.Up()...)
 			o.succeeds(n.API().Activate(o.T.Context(), n.Name, api.StateChange{}))
-		},
-	}, func(o *office) { wantSameFiles(o.T, o.plain, o.Up()...) })
+		}
+	})
+}
+
+// officeFaults strike the node on which the programs work.
+var officeFaults = []struct {
+	name  string
+	cause func(*office, *Node)
+}{
+	{"their node crashes", func(o *office, n *Node) {
+		o.save(n)
+		n.Crash()
+		o.WaitCentral(n)
+		o.saveAndAwait(o.Up())
+		o.pause(150)
+		n.Start()
+		n.WaitReady()
+	}},
+	{"their node is drained", func(o *office, n *Node) {
+		o.succeeds(n.API().Drain(o.T.Context(), n.Name, api.StateChange{}))
+		o.saveAndAwait(o.Up())
+	}},
+	{"their node loses its leases", func(o *office, n *Node) {
+		o.Net.Isolate(n.Host)
+		o.save(n)
+		time.Sleep(2 * time.Minute)
+		o.saveAndAwait(o.others(n))
+		o.pause(60)
+		o.Net.HealHost(n.Host)
+		o.Settle()
+	}},
+	{"their node crashes during its drain", func(o *office, n *Node) {
+		o.succeeds(n.API().Drain(o.T.Context(), n.Name, api.StateChange{}))
+		o.pause(10)
+		o.save(n)
+		n.Crash()
+		o.pause(200)
+		n.Start()
+		n.WaitReady()
+	}},
+	{"the leader changes", func(o *office, _ *Node) { o.succeeds(o.Node(1).API().MoveCentral(o.T.Context(), "")) }},
+	{"nothing happens", func(*office, *Node) {}},
 }
 
 func TestDirectProgramsLoseNoDeliveryWithTheirNode(t *testing.T) {
 	t.Parallel()
-	withOffices(t, map[string]func(*office){
-		"it returns after the takeover": func(o *office) {
+	withOffices(t, testtier.Size(1, 10), func(o *office, _ int) {
+		for range 2 {
 			n := o.round(func(n *Node) {
-				o.crash(n)
+				n.Crash()
+				o.WaitCentral(n)
 				time.Sleep(2 * time.Minute)
+				o.wantEachDelivery(o.Up())
 				abandon(o.Up()[0], n)
 			})
 			o.wantEachDelivery(o.Up())
 			n.Start()
 			n.WaitReady()
 			o.succeeds(n.API().Activate(o.T.Context(), n.Name, api.StateChange{}))
-		},
-		"it returns at any time": func(o *office) {
-			o.round(func(n *Node) {
-				o.crash(n)
-				o.pause(150)
-				n.Start()
-				n.WaitReady()
-			})
-		},
-		"it loses its leases": func(o *office) {
-			o.round(func(n *Node) {
-				o.Net.Isolate(n.Host)
-				time.Sleep(5 * time.Second)
-				o.wantEachDelivery(o.others(n))
-				time.Sleep(2 * time.Minute)
-				o.pause(60)
-				o.Net.HealHost(n.Host)
-				o.Settle()
-			})
-		},
-	}, func(o *office) {
-		time.Sleep(2 * time.Minute)
-		o.noteSetAside()
-		o.wantEachDelivery(o.Up())
+
+			time.Sleep(2 * time.Minute)
+			o.noteSetAside()
+			o.wantEachDelivery(o.Up())
+		}
 	})
 }
 
-// withOffices plays each round twice for each seed, so that the second finds the programs where the first has left them.
-func withOffices(t *testing.T, rounds map[string]func(*office), check func(*office)) {
-	for name, round := range rounds {
-		for seed := range uint64(testtier.Size(1, 10)) {
-			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
-				t.Parallel()
-				synctest.Test(t, func(t *testing.T) {
-					o := newOffice(t, seed)
-					for range 2 {
-						round(o)
-						check(o)
-					}
-				})
-			})
-		}
+func withOffices(t *testing.T, seeds int, test func(o *office, seed int)) {
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { test(newOffice(t, uint64(seed)), seed) })
+		})
 	}
 }
 
@@ -101,6 +122,8 @@ type office struct {
 	*reloadCluster
 	rng        *rand.Rand
 	plain      string
+	pace       int  // seconds for each step; slow programs need fewer files for a run of the same length
+	keepsOpen  bool // the second importer keeps its ledger open while it works
 	deliveries []string
 	aside      []string // the deliveries that a node lacks, but that were set aside with a warning
 
@@ -112,6 +135,7 @@ var officePrograms = []string{"import-a", "import-b", "close", "rotate", "count-
 
 func newOffice(t *testing.T, seed uint64) *office {
 	o := &office{reloadCluster: &reloadCluster{}, rng: rand.New(rand.NewPCG(seed, 4)), plain: t.TempDir()}
+	o.pace = []int{4, 1, 2}[seed%3]
 	o.Cluster = New(t, 3, func(n *Node) {
 		offerPrograms(n, func(ctx context.Context, name string) error { return o.work(ctx, n, name) }, officePrograms...)
 	})
@@ -124,25 +148,20 @@ func newOffice(t *testing.T, seed uint64) *office {
 	return o
 }
 
-// step does the same in a node's folder and in the plain directory, and then lets a second pass.
+// step does the same in a node's folder and in the plain directory, and then pauses.
 func (o *office) step(ctx context.Context, n *Node, do func(dir string) error) error {
 	o.mu.Lock()
 	o.steps++
 	err := errors.Join(do(n.documents()), do(o.plain))
 	o.mu.Unlock()
 
-	return errors.Join(err, cadence.Sleep(ctx, time.Second))
+	return errors.Join(err, cadence.Sleep(ctx, time.Duration(o.pace)*time.Second))
 }
 
 func (o *office) work(ctx context.Context, n *Node, program string) error {
 	switch kind, inbox, _ := strings.Cut(program, "-"); kind {
 	case "import":
-		for firstIn(n.documents(), inbox) != "" {
-			if err := o.step(ctx, n, func(dir string) error { return bookFirst(dir, inbox) }); err != nil {
-				return err
-			}
-		}
-		return nil
+		return o.book(ctx, n, inbox)
 	case "close":
 		return o.step(ctx, n, func(dir string) error { return moveIfThere(dir, "booked.csv", fmt.Sprintf("closed/%d.csv", o.steps)) })
 	case "rotate":
@@ -161,15 +180,72 @@ func firstIn(dir, inbox string) string {
 	return all[0]
 }
 
-func bookFirst(dir, inbox string) error {
-	name := firstIn(dir, inbox)
-	if name == "" {
-		return nil
+// book empties an inbox.
+func (o *office) book(ctx context.Context, n *Node, inbox string) (err error) {
+	ledgers := map[string]*os.File{} // the open ones, by directory
+	closeAll := func() {
+		for _, ledger := range ledgers {
+			err = errors.Join(err, ledger.Close())
+		}
+	}
+	defer closeAll()
+
+	bookFirst := func(dir string) (err error) {
+		name := firstIn(dir, inbox)
+		if name == "" {
+			return nil
+		}
+
+		if ledgers[dir] == nil {
+			ledgers[dir], err = os.OpenFile(filepath.Join(dir, "booked.csv"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+		}
+		row, errRead := os.ReadFile(name)
+		_, errWrite := ledgers[dir].Write(row)
+		if !o.keepsOpen || inbox != "b" {
+			err = errors.Join(err, ledgers[dir].Close())
+			delete(ledgers, dir)
+		}
+		return errors.Join(err, errRead, errWrite, appendTo(filepath.Join(dir, "import.log"), "booked a file\n"), os.Remove(name))
 	}
 
-	row, err := os.ReadFile(name)
-	return errors.Join(err, appendTo(filepath.Join(dir, "booked.csv"), string(row)),
-		appendTo(filepath.Join(dir, "import.log"), "booked a file\n"), os.Remove(name))
+	for err == nil && firstIn(n.documents(), inbox) != "" {
+		err = o.step(ctx, n, bookFirst)
+	}
+	return err
+}
+
+// save lets the people of a node edit their files, also beside the programs' input and results. It returns the paths.
+func (o *office) save(n *Node) (paths []string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	for _, dir := range []string{"", "inbox/a/", "closed/", "notes/"} {
+		name := dir + n.Name + ".txt"
+		testkit.OK(o.T, errors.Join(appendTo(filepath.Join(n.documents(), name), "edit\n"), appendTo(filepath.Join(o.plain, name), "edit\n")))
+		paths = append(paths, name)
+	}
+	return paths
+}
+
+// saveAndAwait saves on some nodes, and checks that each of them soon has all those saves. A save may go with the deletions beside it,
+// which takes up to 20 seconds, but the importers work for much longer.
+func (o *office) saveAndAwait(nodes []*Node) {
+	o.T.Helper()
+	var paths []string
+	for _, n := range nodes {
+		paths = append(paths, o.save(n)...)
+	}
+
+	time.Sleep(25 * time.Second)
+	for _, name := range paths {
+		want, err := os.ReadFile(filepath.Join(o.plain, name))
+		testkit.OK(o.T, err)
+		for _, n := range nodes {
+			if got := n.file("documents/" + name); got != string(want) {
+				o.T.Fatalf("25 seconds after a save, %s has %q in %s, want %q", n.Name, got, name, want)
+			}
+		}
+	}
 }
 
 func moveIfThere(dir, from, to string) error {
@@ -207,15 +283,15 @@ func (o *office) count(ctx context.Context, n *Node, program string) error {
 
 // round fills the inboxes and runs all programs. Meanwhile it calls disturb with the node of the first importer, which it returns.
 func (o *office) round(disturb func(*Node)) *Node {
-	o.deliver("a", 100)
-	o.deliver("b", 20+o.rng.IntN(60))
+	o.deliver("a", 100/o.pace)
+	o.deliver("b", (50+o.rng.IntN(50))/o.pace)
 	time.Sleep(20 * time.Second)
 
 	first := o.request(o.Node(1), "import-a")
 	o.request(o.Node(1), "import-b")
 	o.requestOthers(o.Node(1))
-	time.Sleep(15 * time.Second)
-	o.pause(50)
+	o.saveAndAwait(o.Up())
+	o.pause(40)
 
 	first, err := o.Node(1).API().Occurrence(o.T.Context(), first.ID)
 	testkit.OK(o.T, err)
@@ -274,13 +350,6 @@ func (o *office) pause(seconds int) {
 
 func (o *office) others(n *Node) []*Node {
 	return slices.DeleteFunc(o.Up(), func(other *Node) bool { return other == n })
-}
-
-func (o *office) crash(n *Node) {
-	n.Crash()
-	o.WaitCentral(n)
-	time.Sleep(5 * time.Second)
-	o.wantEachDelivery(o.Up())
 }
 
 // textBelow returns the texts of all files in a directory, without usher's own.

@@ -86,16 +86,15 @@ func (c *client) do(ctx context.Context, node peer.ID, method, path string, in a
 	if resp.StatusCode/100 != 2 {
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) //nolint:errcheck // the status says enough
 		resp.Body.Close()
-		return nil, &responseError{node, resp.StatusCode, strings.TrimSpace(string(text))}
+		return nil, &responseError{node, strings.TrimSpace(string(text))}
 	}
 	return resp, nil
 }
 
 // responseError is an error response from another node.
 type responseError struct {
-	node   peer.ID
-	status int
-	text   string
+	node peer.ID
+	text string
 }
 
 func (e *responseError) Error() string { return fmt.Sprintf("node %s: %s", e.node, e.text) }
@@ -269,7 +268,7 @@ func (c *client) offer(ctx context.Context, node peer.ID, o offer, progress func
 		}
 		switch {
 		case line.Error != "":
-			return offerLine{}, &responseError{node, http.StatusOK, line.Error}
+			return offerLine{}, &responseError{node, line.Error}
 		case line.Disk != 0: // Only the last line has the disk number, so the response is complete.
 			readToEnd(resp.Body)
 			return line, nil

@@ -50,8 +50,14 @@ func (l *Libraries) endInterruptionsIn(ctx context.Context, library uint64) {
 	n := l.cfg.Node
 	v := n.View()
 	isWritable := v.Carrier(library, n.Self) != nil && v.LibraryByID(library).Mode == fsm.ModeFolder
-	if isWritable && (!hasCaughtUp || r.settleChanges(ctx, earliestStart(v, n.Self), v.IsReleased(n.Self, library)) != nil) {
+	if isWritable && !hasCaughtUp {
 		return
+	}
+	if isWritable {
+		err := r.settleChanges(ctx, earliestStart(v, n.Self), v.IsReleased(n.Self, library))
+		if err != nil { // The caller tries again in a second.
+			return
+		}
 	}
 
 	if _, err := n.Propose(ctx, &fsm.EndInterruptions{Node: n.Self, Library: library, Seen: v.Revision()}); err != nil {
@@ -103,7 +109,9 @@ func (r *replica) settleChanges(ctx context.Context, started time.Time, discard 
 func (r *replica) isPublishing(made map[string]unpublished, started time.Time) bool {
 	for path, is := range r.unpublishedChanges() {
 		was, isMade := made[path]
-		if isMade && (is.stranded.After(started) || verdictOn(was, is, true, false, closeGrace).why == "") {
+		isLeftJournal := is.stranded.After(started)
+		isOnItsWay := verdictOn(was, is, true, false, closeGrace).why == ""
+		if isMade && (isLeftJournal || isOnItsWay) {
 			return true
 		}
 	}
@@ -115,7 +123,10 @@ func (r *replica) discard(made map[string]unpublished) (isDone bool) {
 	var left []string
 	isDone = true
 	for path, is := range r.unpublishedChanges() {
-		if was, isMade := made[path]; isMade && is.since.Equal(was.since) && !is.special && checkName(path) == nil {
+		was, isMade := made[path]
+		isUnchanged := isMade && is.since.Equal(was.since)
+		isPublishable := !is.special && checkName(path) == nil
+		if isUnchanged && isPublishable {
 			left = append(left, path)
 			isDone = isDone && is.open // A file cannot be taken from a program that is still writing it.
 		}

@@ -72,7 +72,7 @@ type runFiles struct {
 	dirs   []fsm.FileChange       // the directory entries that the run publishes
 
 	keeping   folder.Keeping // set when the run is undone
-	consumes  bool           // the run is a program that also declares paths in a writable library, so its output may be all that is left of its input
+	consumes  bool           // see Run.MayHaveConsumed
 	leftovers string         // see sortOutSpared
 }
 
@@ -119,7 +119,10 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 	for _, r := range all {
 		// A run may write to any library, even one that does not publish it.
 		_, named := writes[r.name]
-		if f := r.folder.Load(); named || f == nil || r.synced.Load() != f || r.isWritable() || r.holdsLogs {
+		f := r.folder.Load()
+		hasCaughtUp := f != nil && r.synced.Load() == f
+		canHaveStrays := !r.isWritable() && !r.holdsLogs
+		if named || !hasCaughtUp || !canHaveStrays {
 			continue
 		}
 		first := len(run.parts)
@@ -147,7 +150,9 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 		run.reportInput(r)
 	}
 
-	if len(run.parts)+len(run.watched)+len(run.remarks)+len(run.stopped) == 0 {
+	usesFolders := len(run.parts) > 0 || len(run.watched) > 0
+	hasNotes := len(run.remarks) > 0 || len(run.stopped) > 0
+	if !usesFolders && !hasNotes {
 		return nil, nil
 	}
 	return run, nil

@@ -194,16 +194,24 @@ func (p *runFiles) checkUnchanged(strays []string, isProgram bool) error {
 
 // awaitScan waits for a whole scan that has begun after the end of the run's work.
 func (w watchedFolder) awaitScan(ctx context.Context, limit time.Duration) error {
-	ended := w.window.ended
-	for !w.r.scannedAfter(ended) && w.r.shared.Load() {
-		if time.Since(ended) >= limit {
-			return fmt.Errorf("the folder was not scanned after %s; see usher library status %s on this node", limit, w.r.name)
+	isScanned, err := w.r.awaitScan(ctx, w.window.ended, limit)
+	if err == nil && !isScanned && w.r.shared.Load() {
+		return fmt.Errorf("the folder was not scanned after %s; see usher library status %s on this node", limit, w.r.name)
+	}
+	return err
+}
+
+// awaitScan waits for a whole scan that has begun after a time. It gives up at the limit, or once the folder is no longer shared.
+func (r *replica) awaitScan(ctx context.Context, after time.Time, limit time.Duration) (isScanned bool, _ error) {
+	for !r.scannedAfter(after) {
+		if time.Since(after) >= limit || !r.shared.Load() {
+			return false, nil
 		}
-		if err := poll(ctx, ended); err != nil {
-			return err
+		if err := poll(ctx, after); err != nil {
+			return false, err
 		}
 	}
-	return nil
+	return true, nil
 }
 
 // conflicts returns the files that were changed during the run and have lost against another node's change. Logs do not count, because

@@ -47,8 +47,10 @@ func (run *Run) watch(ctx context.Context, all []*replica, writes map[string][]s
 		}
 
 		w := watchedFolder{r: r, f: r.folder.Load(), writes: writes[r.name], anywhere: run.writesAnywhere(), isReload: isReload}
-		isStopped := w.f == nil || r.problem() != "" && r.synced.Load() != w.f
-		if isStopped && (cfg.Direct || len(w.writes) > 0) {
+		cannotCatchUp := r.problem() != "" && r.synced.Load() != w.f
+		isStopped := w.f == nil || cannotCatchUp
+		isUsed := cfg.Direct || len(w.writes) > 0
+		if isStopped && isUsed {
 			run.stopped = append(run.stopped, fmt.Errorf("library %s: the replica on this node was stopped when the run began, "+
 				"so the run's changes there may not be published; see usher library status %[1]s on this node", r.name))
 		}
@@ -63,7 +65,8 @@ func (run *Run) watch(ctx context.Context, all []*replica, writes map[string][]s
 
 		w.window = &runWindow{began: time.Now(), direct: cfg.Direct}
 		w.complete = w.f.Complete()
-		mayDelete := cfg.Direct || len(w.writes) > 0 && run.declares()
+		declaresPaths := len(w.writes) > 0 && run.declares()
+		mayDelete := cfg.Direct || declaresPaths
 		if mayDelete && isScanned { // Without that scan, earlier deletions would become exempt too.
 			w.exempt(cfg)
 		}
@@ -93,16 +96,7 @@ func (w watchedFolder) awaitWatcher(ctx context.Context) (isScanned bool, _ erro
 		}
 	}
 
-	asked := time.Now()
-	for !w.r.scannedAfter(asked) {
-		if time.Since(asked) >= publishTimeout {
-			return false, nil
-		}
-		if err := poll(ctx, asked); err != nil {
-			return false, err
-		}
-	}
-	return true, nil
+	return w.r.awaitScan(ctx, time.Now(), publishTimeout)
 }
 
 // unwatch makes later deletions need confirmation again.
@@ -159,7 +153,10 @@ func (r *replica) awaitSending(ctx context.Context) {
 	}
 
 	awaited := sending()
-	for began := time.Now(); len(awaited) > 0 && time.Since(began) < maxChainWait && poll(ctx, began) == nil; {
+	for began := time.Now(); len(awaited) > 0 && time.Since(began) < maxChainWait; {
+		if err := poll(ctx, began); err != nil { // Flush reports that ctx has ended.
+			return
+		}
 		still := sending()
 		maps.DeleteFunc(awaited, func(path string, _ bool) bool { return !still[path] })
 	}
@@ -179,7 +176,8 @@ type verdict struct {
 // isLate means that the run has waited too long without progress.
 func verdictOn(was, is unpublished, isOld, isLate bool, waited time.Duration) verdict {
 	graceOver := waited >= closeGrace
-	isWritten := !is.since.Equal(was.since) || is.open && graceOver
+	staysOpen := is.open && graceOver
+	isWritten := !is.since.Equal(was.since) || staysOpen
 
 	// A new file under a deleted name hides the deletion. Until that file is published, other nodes have the one that was consumed.
 	hidesDeletion := was.deleted && is.base == was.base
@@ -214,7 +212,8 @@ func (w watchedFolder) verdict(path string, was, is unpublished, isStrict, isLat
 		// An engine may keep a saved file open, which is then published after stableOpen.
 		is.open = is.open && folder.IsLog(path)
 		is.special = false
-		if matchesAny(w.writes, path) && !folder.IsLog(path) && waited < maxChainWait { // No state of this file may have arrived yet.
+		isOutput := matchesAny(w.writes, path) && !folder.IsLog(path)
+		if isOutput && waited < maxChainWait { // No state of this file may have arrived yet.
 			was.since = is.since
 		}
 	}
@@ -246,7 +245,8 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 		} else {
 			lines = []string{blocked.Error()}
 		}
-		run.leftChanges = run.leftChanges || unscanned[i] != nil || w.r.isPublishing(made[i], w.window.began)
+		hasLeft := unscanned[i] != nil || w.r.isPublishing(made[i], w.window.began)
+		run.leftChanges = run.leftChanges || hasLeft
 		if !w.mayChange() {
 			continue
 		}
@@ -255,7 +255,9 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 		}
 
 		// A run that was stopped while it waited has not published its files, whether or not another task needs them.
-		matters := succeeded && (hasDependents || w.isReload || ctx.Err() != nil)
+		isNeeded := hasDependents || w.isReload
+		wasStopped := ctx.Err() != nil
+		matters := succeeded && (isNeeded || wasStopped)
 		if matters && blocked != nil && failure == nil {
 			failure = run.final(fmt.Errorf("library %s: %w", w.r.name, blocked))
 		}
@@ -344,8 +346,10 @@ func (w watchedFolder) restoreAdvice(fence uint64) []string {
 	for row := range w.r.libs.cfg.Node.View().FilesSince(w.r.id, fence) {
 		all := row.Versions()
 		good := slices.IndexFunc(all, func(v fsm.Version) bool { return v.Revision <= fence && !v.Provisional })
-		isOwn := matchesAny(w.writes, row.Path) && fileOf(row).From == w.r.diskNumber() && !folder.IsDirEntry(row.Path)
-		if isOwn && good >= 0 && !all[good].Deleted {
+		isOutput := matchesAny(w.writes, row.Path) && !folder.IsDirEntry(row.Path)
+		isOwn := isOutput && fileOf(row).From == w.r.diskNumber()
+		canRestore := good >= 0 && !all[good].Deleted
+		if isOwn && canRestore {
 			version := hint.POSIX().Quote(fmt.Sprintf("%s/%s@%d", w.r.name, row.Path, all[good].Revision))
 			lines = append(lines, fmt.Sprintf("%q has changed on all nodes; to undo that, run usher file restore %s", row.Path, version))
 		}

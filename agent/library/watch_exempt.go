@@ -206,7 +206,8 @@ func DeletedBy(v fsm.View, l *fsm.Library, disk, since uint64, except map[uint64
 		for from, to := range except {
 			isExcepted = isExcepted || from <= is.Revision && is.Revision <= to
 		}
-		if there || !foundHere || isExcepted || folder.IsDirEntry(row.Path) {
+		isDeletedFile := !there && !folder.IsDirEntry(row.Path)
+		if !isDeletedFile || !foundHere || isExcepted {
 			continue
 		}
 		if len(gone) == 0 {

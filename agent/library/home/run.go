@@ -87,10 +87,12 @@ func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Eng
 				_ = h.claim(ctx, document{l.Library, name}) // On failure, the library warns of the unpublished file.
 			}
 		}
-		idle := keepFor
-		if !h.isActive(v) || slices.ContainsFunc(sessions.Loads(), func(e peer.EngineLoad) bool {
+
+		takesNoSessions := func(e peer.EngineLoad) bool {
 			return e.Health != peer.Healthy || v.EngineWish(peer.MakeEngineID(h.node.Self, e.Name)).State != peer.StateActive
-		}) {
+		}
+		idle := keepFor
+		if !h.isActive(v) || slices.ContainsFunc(sessions.Loads(), takesNoSessions) {
 			idle = keepForLeaving
 		}
 		draining, running := h.tendEngines(ctx, engines(), serving, displace)
@@ -105,7 +107,8 @@ func (h *Homes) Run(ctx context.Context, sessions Sessions, engines func() []Eng
 		defer h.mu.Unlock()
 		h.forgetRefusals()
 		maps.DeleteFunc(h.holds, func(k key, o *hold) bool {
-			return !o.changing && o.requests == 0 && !h.node.View().Home(k.library, k.name).IsAt(h.node.Self)
+			isIdle := !o.changing && o.requests == 0
+			return isIdle && !h.node.View().Home(k.library, k.name).IsAt(h.node.Self)
 		})
 	})
 }
@@ -120,7 +123,8 @@ func (h *Homes) tendEngines(
 	for _, e := range engines {
 		v := h.node.View()
 		id := peer.MakeEngineID(h.node.Self, e.Name())
-		stays := (h.isActive(v) || h.keepsRunning(v, e)) && v.EngineWish(id).State == peer.StateActive
+		nodeStays := h.isActive(v) || h.keepsRunning(v, e)
+		stays := nodeStays && v.EngineWish(id).State == peer.StateActive
 		if !stays {
 			draining = append(draining, e)
 		}
@@ -194,9 +198,13 @@ func (h *Homes) renew(ctx context.Context, d document, running bool) bool {
 		return false
 	}
 	h.mu.Lock()
-	o, paused := h.holdOf(d), row.IsPaused() && h.halts(d) && !h.leaving
+	o := h.holdOf(d)
+	paused := row.IsPaused() && h.halts(d) && !h.leaving
+
 	// The drain or the pause is over, or the app cannot move. Force a new claim, which cancels the handover.
-	if row.Next != "" && !paused && (h.isActive(v) || row.IsPaused() || o.obstacle != "") {
+	isHandingOver := row.Next != "" && !paused
+	shouldStay := h.isActive(v) || row.IsPaused() || o.obstacle != ""
+	if isHandingOver && shouldStay {
 		o.claimed = 0
 	}
 	// A running app keeps the home in use even without users, because it may save data at its exit, which only the home can publish.
@@ -216,7 +224,8 @@ func (h *Homes) markJournal(ctx context.Context, d document) {
 	v, activity := h.node.View(), h.files.Observe(d.library, d.name)
 	row := v.Home(d.library, d.name)
 	isOutdated := row != nil && activity.Scanned && row.Unpublished != activity.Journal
-	if !isOutdated || activity.Journal && !isApp || v.FeatureLevel() < fsm.LevelInterruptions {
+	isAllowed := isApp || !activity.Journal // Only an app waits for its journal, but any mark may be cleared.
+	if !isOutdated || !isAllowed || v.FeatureLevel() < fsm.LevelInterruptions {
 		return
 	}
 	_, _ = h.propose(ctx, &fsm.MarkHome{HomeRequest: h.request(d, row), Unpublished: activity.Journal}) // It is retried in a second.
@@ -234,7 +243,8 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, stop []
 	if h.leaving { // The app cannot go on serving, so publish all that can be.
 		activity.Obstacle = ""
 	}
-	o.check(isApp && (halts || !a.stays), activity, cmp.Or(v.Node(h.node.Self), &fsm.Node{}).Modified)
+	mustStop := isApp && (halts || !a.stays)
+	o.check(mustStop, activity, cmp.Or(v.Node(h.node.Self), &fsm.Node{}).Modified)
 	switch {
 	case o.obstacle != "":
 		stop, halts = nil, false
@@ -251,9 +261,13 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, stop []
 		displace(d)
 	}
 	h.mu.Lock()
-	inUse := o.changing || o.requests > 0 || !halts && o.used.After(since) || activity.Locked && len(stop) == 0
+	isBusy := o.changing || o.requests > 0
+	wasJustUsed := !halts && o.used.After(since)
+	keepsProcess := activity.Locked && len(stop) == 0
+	inUse := isBusy || wasJustUsed || keepsProcess
 	awaitsFiles := !halts && !o.ready && time.Since(o.used) < keepFor
-	if inUse || awaitsFiles || row == nil || o.claimed != row.Fence {
+	isClaimed := row != nil && o.claimed == row.Fence
+	if inUse || awaitsFiles || !isClaimed {
 		h.mu.Unlock()
 		return
 	}
@@ -288,7 +302,8 @@ func (h *Homes) closeFiles(ctx context.Context, d document, o *hold, ready bool,
 	is, err := h.files.Inspect(d.library, d.name)
 	// A ready home is released only once its files are current. Just after this node has published a file, the file is not current yet,
 	// and Unsettled would miss further changes to it.
-	if err == nil && is.Unsettled == "" && (is.Current || !ready) {
+	isSettled := err == nil && is.Unsettled == ""
+	if isSettled && (is.Current || !ready) {
 		return true
 	}
 	h.mu.Lock()
@@ -312,7 +327,13 @@ func (h *Homes) Lead(ctx context.Context, down func(peer.ID) bool) error {
 		still := map[fsm.LoseHomes]time.Time{}
 		for _, row := range v.Homes() {
 			for _, n := range []peer.ID{row.Node, row.Next} {
-				if n != "" && !row.Lost && !v.Awaits(row, n) && (n != h.node.Self && down(n) || v.Carrier(row.Library, n) == nil) {
+				mayBeLost := n != "" && !row.Lost && !v.Awaits(row, n)
+				if !mayBeLost {
+					continue
+				}
+
+				isDown := n != h.node.Self && down(n)
+				if isDown || v.Carrier(row.Library, n) == nil {
 					c := fsm.LoseHomes{Node: n, Library: row.Library}
 					still[c] = cmp.Or(since[c], time.Now())
 				}

@@ -1,7 +1,10 @@
 package clustertest
 
 import (
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -46,7 +49,13 @@ func (s *qvdScripts) onCall(n *Node, c qliktest.Call) {
 	if text == "" || c.App == "report" {
 		return
 	}
-	if err := n.write("qvd/"+c.App+".qvd", text); err != nil {
+	name := "qvd/" + c.App + ".qvd"
+	errWrite := n.write(name, text)
+
+	// An engine may close a file only after it has responded. That delays the publication beyond the end of the reload.
+	open, errOpen := os.OpenFile(filepath.Join(n.Config.Library.Dir, "documents", name), os.O_WRONLY, 0)
+	time.AfterFunc(3*time.Second, func() { open.Close() })
+	if err := errors.Join(errWrite, errOpen); err != nil {
 		s.t.Error(err)
 	}
 }

@@ -269,7 +269,7 @@ func New(cfg Config) *Server {
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
 		files.Routes(files.Deps{
 			Files: cfg.Files, ScanApp: sessionDeps.ScanApp, Pauses: cfg.Pauses, DataLibrary: sessionDeps.DataLibrary,
-			RefreshEngine: sessionDeps.RefreshEngine,
+			RefreshEngine: sessionDeps.RefreshEngine, EnginesKnowReadOnly: sessionDeps.EnginesKnowReadOnly,
 		}),
 		access.Routes(accessDeps),
 		clusterfile.Routes(clusterfile.Deps{

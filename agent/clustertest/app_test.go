@@ -45,6 +45,7 @@ func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		report := engine.Report{Version: 1, LoadPermille: new(int), ListTag: "1", Isolation: e.isolation}
 		if !e.silent {
 			report.Apps = &engine.AppsReport{Folder: "/elsewhere/" + e.folder, SecretsTag: e.secrets.Tag, DataFolder: e.data}
+			report.Apps.ReadOnly = !e.outdated
 			report.Apps.ConfinesSecrets = !e.outdated
 		}
 		out = report

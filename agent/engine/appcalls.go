@@ -31,6 +31,7 @@ type AppsReport struct {
 	Refreshes     bool `json:"refreshes,omitempty"`      // likewise
 
 	RefreshOptions bool `json:"refresh_options,omitempty"` // it knows refresh.incremental and refresh.live
+	ReadOnly       bool `json:"read_only,omitempty"`       // it can make an app's folder read-only
 
 	Retiring string `json:"retiring,omitempty"` // after POST retire, the engine's version
 }

@@ -63,6 +63,18 @@ func TestPutOfAnAppSparesTheOutputOfItsScript(t *testing.T) {
 	}
 }
 
+func TestPutOfAllAppsDeletesAWholeAppButNoKeptHistory(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	server.fill()
+	server.on("GET /v1/libraries/apps/files", api.List[api.File]{Items: []api.File{
+		{Path: ".kept-output/old/output.tar"}, {Path: "gone/.app-read-only"}, {Path: "gone/app.R"}, {Path: "sales/.app-read-only"},
+	}})
+	server.on("POST /v1/libraries/apps/changes", api.PublishLine{Published: &api.Published{Files: 3}})
+
+	got := runCommand(t, f, server, "file", "put", writeFiles(t, t.TempDir(), map[string]string{"sales/app.R": "run()"}), "apps", "--delete", "--yes")
+	wantParts(t, got, `"gone/.app-read-only"`, `"gone/app.R"`, `!"sales/.app-read-only`, `!".kept-output`)
+}
+
 func TestCommandsSayWhichDataOpenPagesHave(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	for settings, want := range map[string]string{
@@ -113,7 +125,7 @@ func TestAppCommandsSayWhatAChangeLoses(t *testing.T) {
 		{"secret remove PASSWORD --app sales", alone, []string{"may end 2 open pages", "add --yes", "!DELETE"}},
 		{"secret set PASSWORD --app sales --file ./pw", idle, []string{"the app's log does not hide this value"}},
 		{"secret set PASSWORD --app sales --file ./long", idle, []string{"is set", "!does not hide"}},
-		{"file move apps/sales apps/shop --yes", idle, []string{"sales keeps its 1 secret", "--app shop"}},
+		{"file move apps/sales apps/shop --yes", idle, []string{"sales keeps its 1 secret"}},
 		{"app remove sales --keep-data", inUse, []string{"!deletes the output", "add --yes"}},
 		{"app remove sales --yes", inUse, []string{"deletes the output", "--keep-data keeps", "is removed"}},
 		{"app remove sales --yes", idle, []string{"is removed", "!deletes the output"}},

@@ -284,7 +284,7 @@ func fileSafeguards() []safeguard {
 		command: ownGuard, console: ownGuard, file: notFiled,
 	}, {
 		name: "an app's open pages keep a secret that is changed or removed, or end with it",
-		from: "tasks.noteOpenPages tasks.appOfSecret tasks.secretSet", command: ownGuard, console: noForm, file: notFiled,
+		from: "tasks.noteOpenPages tasks.announceRestart tasks.secretSet", command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a renamed app leaves its secrets behind", from: "files.warnOfLeftSecrets", command: ownGuard, console: noForm, file: notFiled,
 	}, {

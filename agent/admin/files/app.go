@@ -10,6 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/engine/apps"
+	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -114,14 +115,25 @@ func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
 		return nil, err
 	}
 
-	added, err := h.additions(c, f, want)
+	history, err := h.resumedHistory(c, f, want)
 	if err != nil {
 		return nil, err
 	}
 
 	c.Caution(h.replacementCautions(c, f, want)...)
-	want = append(want, added...)
+	want = slices.Concat(want, history, h.readOnlyMark(c, f, want))
 	return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, want, report) }, c.AskFirst()
+}
+
+// readOnlyMark returns the change that adds apps.ReadOnlyFile to the files of a deployment, if they need it. An engine that ignores the
+// file would start the app now, and might fail to after its own upgrade, when no author is watching.
+func (h *handlers) readOnlyMark(c *rest.Call, f appFolder, files []fsm.FileChange) []fsm.FileChange {
+	mark := f.name + "/" + apps.ReadOnlyFile
+	isMarked := slices.ContainsFunc(files, func(x fsm.FileChange) bool { return x.Path == mark })
+	if isMarked || f.view.FeatureLevel() < fsm.LevelReadOnlyApps || !h.EnginesKnowReadOnly(c) {
+		return nil
+	}
+	return []fsm.FileChange{{Path: mark, Content: fsm.Content(content.New().ID()), Changed: fsm.StampOf(c.Now())}}
 }
 
 // replaceCode makes want the only files of an app. With always, that is a deployment even if the app has these files already.

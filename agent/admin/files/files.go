@@ -34,6 +34,8 @@ type Deps struct {
 	ScanApp func(c *rest.Call, app string, revision uint64, drop bool) []api.Ref
 	// RefreshEngine returns the name of the engines that run the scripts of apps.
 	RefreshEngine func(*rest.Call) string
+	// EnginesKnowReadOnly reports whether all running engines for apps can make an app's folder read-only.
+	EnginesKnowReadOnly func(*rest.Call) bool
 }
 
 type handlers struct {

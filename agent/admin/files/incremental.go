@@ -138,8 +138,7 @@ func (h *handlers) sparedHistory(c *rest.Call, f appFolder) ([]fsm.FileChange, e
 // resumedHistory returns the changes that move the output at keptPath back, if files have an incremental script without one.
 func (h *handlers) resumedHistory(c *rest.Call, f appFolder, files []fsm.FileChange) ([]fsm.FileChange, error) {
 	kept, isKept := f.keptHistory()
-	bringsOutput := slices.ContainsFunc(files, func(x fsm.FileChange) bool { return isOutput(x.Path) })
-	if !isKept || bringsOutput || isPresent(f.view.AppOutput(f.name)) {
+	if !isKept || isPresent(f.view.AppOutput(f.name)) {
 		return nil, nil
 	}
 

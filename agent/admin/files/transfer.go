@@ -187,16 +187,11 @@ func (h *handlers) deleteFile(c *rest.Call) {
 	c.Respond(&out, err)
 }
 
-// publishKeeping is like publish, but keeps the directories of the named files if tasks write there, and completes new apps.
+// publishKeeping is like publish, but keeps the directories of the named files if tasks write there.
 func (h *handlers) publishKeeping(
 	c *rest.Call, row *fsm.Library, changes []fsm.FileChange, named []string, report progressFunc,
 ) (api.Published, error) {
-	added, err := h.additionsToUpload(c, row, changes)
-	if err != nil {
-		return api.Published{}, err
-	}
-
-	entries := append(library.EntriesToKeep(c.Backend().View(), row, changes, named, c.Now()), added...)
+	entries := library.EntriesToKeep(c.Backend().View(), row, changes, named, c.Now())
 	out, err := h.publish(c, row, append(entries, changes...), report)
 	if err == nil {
 		out.Files -= len(entries)

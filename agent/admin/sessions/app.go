@@ -67,6 +67,7 @@ type engineApps struct {
 
 	RefreshOptions  bool `json:"refresh_options,omitempty"`  // see engine.AppsReport
 	ConfinesSecrets bool `json:"confines_secrets,omitempty"` // see engine.AppsReport; agents of 0.10.0 read both
+	ReadOnly        bool `json:"read_only,omitempty"`        // see engine.AppsReport
 }
 
 // servesApps reports whether an engine is running and serves the library of apps. An engine for another folder may have apps with the
@@ -94,7 +95,7 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 			Rules:         rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
 			StandardKinds: st.Report.Apps.StandardKinds, OwnHosts: st.Report.Apps.OwnHosts, Refreshes: st.Report.Apps.Refreshes,
 		}}
-		one.RefreshOptions = st.Report.Apps.RefreshOptions
+		one.RefreshOptions, one.ReadOnly = st.Report.Apps.RefreshOptions, st.Report.Apps.ReadOnly
 		one.ConfinesSecrets = st.Report.Apps.ConfinesSecrets
 		if owner := fsm.OwnerOf(v.Owners(), e.Name()); owner != nil && owner.Name == fsm.ClosedEngines && v.BeforeFirstApp(e.Name()) {
 			one.Unclaimed = excerpt.List(slices.Sorted(maps.Keys(appStates(st, ""))), 10, ", ")
@@ -413,6 +414,12 @@ func (d Deps) DataLibrary(c *rest.Call) string {
 		}
 	}
 	return cmp.Or(name, api.AppDataLibrary)
+}
+
+// EnginesKnowReadOnly implements files.Deps.EnginesKnowReadOnly.
+func (d Deps) EnginesKnowReadOnly(c *rest.Call) bool {
+	engines := (&handlers{Deps: d}).queryApps(c, c.Backend().View(), appQuery{}).Items
+	return !slices.ContainsFunc(engines, func(e engineApps) bool { return !e.ReadOnly })
 }
 
 // ScanApp implements files.Deps.ScanApp.

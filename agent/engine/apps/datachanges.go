@@ -3,9 +3,12 @@ package apps
 import (
 	"path"
 	"regexp"
+	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/glob"
 )
 
 // A file in a data folder may be the app's data even if a deployment has brought it, as when an app moves in with its responses. This
@@ -23,10 +26,21 @@ var codeFile = regexp.MustCompile(`(?i)` +
 // isCode reports whether a file is source code, part of a web page, a notebook or configuration.
 func isCode(name string) bool { return codeFile.MatchString(path.Base(name)) }
 
+// isInTheWay reports whether a file has the name of a folder of some sorted files, or is in a folder that has the name of one.
+func isInTheWay(name string, files []string) bool {
+	i, _ := slices.BinarySearch(files, name+"/")
+	blocks := i < len(files) && strings.HasPrefix(files[i], name+"/")
+	for dir := path.Dir(name); dir != "." && !blocks; dir = path.Dir(dir) {
+		_, blocks = slices.BinarySearch(files, dir)
+	}
+	return blocks
+}
+
 // dataChanges lists the files in a data folder that the author of a deployment must know about.
 type dataChanges struct {
 	changed  []string // by the app, so the deployed ones were not copied
 	left     []string // the deployment lacks them
+	deleted  []string // likewise; source files are left out
 	replaced []string // the app had not changed them
 	returned []string // the app had deleted them
 }
@@ -40,18 +54,24 @@ func (d *dataChanges) noteOverwritten(name, was string) {
 	}
 }
 
-// notes returns a sentence for each list that is not empty.
-func (d dataChanges) notes(app string) (notes []string) {
+// report names all the files in the app's log, and returns a summary for the deployment's output.
+func (d dataChanges) report(app string, out *output) string {
+	const perLine = 10
+	var sentences []string
 	add := func(names []string, what, advice string) {
+		for part := range slices.Chunk(names, perLine) {
+			out.note(oneLine(what+": "+strings.Join(part, ", "), maxLine))
+		}
 		if len(names) > 0 {
-			notes = append(notes, oneLine(what+": "+excerpt.List(names, 10, ", "), maxLine/2)+advice)
+			sentences = append(sentences, oneLine(what+": "+excerpt.List(names, perLine, ", "), maxLine/2)+advice)
 		}
 	}
 
-	folder := api.AppDataLibrary + "/" + app
+	file := api.AppDataLibrary + "/" + app + "/NAME"
 	add(d.changed, "kept the files that the app has changed, instead of the deployed ones", "")
-	add(d.left, "kept these files, which the deployment lacks but which may be data", "; usher file remove "+folder+"/NAME deletes one")
-	add(d.replaced, "replaced these files, which the app had not changed", "; usher file history "+folder+"/NAME lists past versions")
-	add(d.returned, "brought back these files, which had been deleted", "; to prevent that, list them in .usherignore")
-	return notes
+	add(d.left, "kept these files, which the deployment lacks but which may be data", "; usher file remove "+file+" deletes one")
+	add(d.deleted, "deleted these unchanged files, which the deployment lacks", "; usher file history "+file+" lists past versions")
+	add(d.replaced, "replaced these files, which the app had not changed", "; usher file history "+file+" lists past versions")
+	add(d.returned, "brought back these files, which had been deleted", "; to prevent that, list them in "+glob.IgnoreFile)
+	return strings.Join(sentences, ". ")
 }

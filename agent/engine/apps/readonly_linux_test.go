@@ -147,15 +147,16 @@ func TestDeploymentKeepsAndNamesTheDataWithWhichAnAppHasMovedIn(t *testing.T) {
 		}
 		w.addLibrary()
 		w.deploy("a/main", "one", "a/"+settingsFile, "data: true", "a/responses/1.json", "yes", "a/book.db", "rows",
-			"a/old.R", "1", "a/www/old.css", "1", "a/prices.csv", "1", "a/erased.csv", "1")
+			"a/old.R", "1", "a/www/old.css", "1", "a/prices.csv", "1", "a/erased.csv", "1", "a/responses/2.yaml", "no", "a/model", "1")
 		w.has(w.try("a", "1"), "ready []")
 
 		testkit.OK(w, os.Remove(w.data("a", "erased.csv")))
-		drop("responses", "book.db", "old.R", "www")
-		w.deploy("a/main", "two", "a/prices.csv", "2")
-		w.has(w.try("a", "2"), "may be data: book.db, responses/1.json; usher file remove app-data/a/NAME",
-			"not changed: prices.csv;", "deleted: erased.csv;", "!old.")
-		w.wantData("responses/1.json", "yes", "book.db", "rows", "old.R", "", "www/old.css", "", "prices.csv", "2")
+		drop("responses", "book.db", "old.R", "www", "model")
+		w.deploy("a/main", "two", "a/prices.csv", "2", "a/.usherignore", "responses/\r\n", "a/model/weights", "2")
+		w.has(w.try("a", "2"), "may be data: book.db, responses/1.json, responses/2.yaml; usher file remove app-data/a/NAME",
+			"lacks: model, www/old.css;", "not changed: prices.csv;", "deleted: erased.csv;", "!old.R")
+		w.wantData("responses/1.json", "yes", "responses/2.yaml", "no", "book.db", "rows", "old.R", "", "www/old.css", "",
+			"prices.csv", "2", "model/weights", "2")
 
 		// As in a rollback to a version without the file, followed by its correction.
 		drop("prices.csv")

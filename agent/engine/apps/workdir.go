@@ -20,6 +20,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/doclock"
+	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/base/journal"
 )
 
@@ -106,11 +107,8 @@ func (s *Server) installCode(ctx context.Context, p *process, out *output) error
 		return fmt.Errorf("copy the app to its data folder: %w", err)
 	}
 
-	notes := done.notes(p.app.name)
-	for _, text := range notes {
-		out.note(text)
-	}
-	s.locked(func() { p.kept = strings.Join(notes, ". ") })
+	summary := done.report(p.app.name, out)
+	s.locked(func() { p.kept = summary })
 	return nil
 }
 
@@ -147,7 +145,7 @@ func copyCode(dir string, v *version, deploys, newest bool) (done dataChanges, _
 	if deploys || record.Version != v.id {
 		record.Version, record.Deleted = v.id, nil
 	}
-	done.left, err = record.dropLacking(root, want) // Deletions come first, because they may free a name.
+	err = record.dropLacking(root, v, want, &done) // Deletions come first, because they may free a name.
 	for _, name := range slices.DeleteFunc(names(want), func(name string) bool { return slices.Contains(record.Deleted, name) }) {
 		is := stateOf(root, name)
 		t := treat(is, want[name], record.sumsFor(root, name))
@@ -177,31 +175,35 @@ func copyCode(dir string, v *version, deploys, newest bool) (done dataChanges, _
 	return done, err
 }
 
-// dropLacking deletes the unchanged code that an earlier version had, and that want lacks. It returns the other unchanged files that
-// want is the first to lack.
-func (d *deployed) dropLacking(root *os.Root, want map[string]string) (left []string, err error) {
-	wasLeft := d.Left
+// dropLacking deletes the unchanged code that an earlier version had, and that v lacks. want has the files of v.
+func (d *deployed) dropLacking(root *os.Root, v *version, want map[string]string, done *dataChanges) (err error) {
+	text, _ := readIn(os.DirFS(v.dir), glob.IgnoreFile) // Authors list their data there to keep it out of deployments.
+	ignored, _ := glob.ParsePatterns(strings.Split(string(text), "\n"))
+	wasLeft, files := d.Left, names(want)
 	d.Left = map[string]bool{}
 
 	for _, name := range slices.DeleteFunc(names(d.Sums), func(name string) bool { return want[name] != "" }) {
-		if wasLeft[name] {
+		mayBeData := wasLeft[name] || !isCode(name) || ignored.Selects(name) && !v.isSource(name)
+		stays := mayBeData && !isInTheWay(name, files)
+		if wasLeft[name] && stays {
 			d.Left[name] = true
 			continue
 		}
 
-		isDeployed := !d.Uploaded[name] && treat(stateOf(root, name), "", d.sumsFor(root, name)) == remove
-		if isDeployed && !isCode(name) {
-			d.Left[name], left = true, append(left, name)
+		switch isDeployed := !d.Uploaded[name] && treat(stateOf(root, name), "", d.sumsFor(root, name)) == remove; {
+		case isDeployed && stays:
+			d.Left[name], done.left = true, append(done.left, name)
 			continue
-		}
-
-		if isDeployed {
+		case isDeployed:
 			err = cmp.Or(err, root.Remove(name))
+			done.deleted = append(done.deleted, name)
 		}
 		delete(d.Sums, name)
 		delete(d.Uploaded, name)
 	}
-	return left, err
+
+	done.deleted = slices.DeleteFunc(done.deleted, v.isSource)
+	return err
 }
 
 // isSource reports whether one of a version's files is certainly code, and not data.

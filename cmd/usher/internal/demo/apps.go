@@ -140,7 +140,7 @@ func (d *demo) addApps(ctx context.Context, c *api.Client) error {
 	})
 }
 
-// recordKinds detects the kind of each uploaded app as a deployment does, and warns of the folders that will not start.
+// recordKinds completes each uploaded app as a deployment does, and warns of the folders that will not start.
 func (d *demo) recordKinds(ctx context.Context, c *api.Client) error {
 	uploaded, err := api.All(ctx, func(ctx context.Context, opts ...api.Option) (api.List[api.File], error) {
 		return c.Files(ctx, demoApps, opts...)
@@ -158,17 +158,16 @@ func (d *demo) recordKinds(ctx context.Context, c *api.Client) error {
 			fmt.Fprintln(d.p.Stderr, output.Printable(fmt.Sprintf("warning: %s may not start: %v", folder, err)))
 			continue
 		}
-		if record == nil {
-			continue // The engines need no help, and the API has recognized the app too.
-		}
 
 		content, err := c.Upload(ctx, demoApps, bytes.NewReader(record), int64(len(record)))
 		if err != nil {
 			return err
 		}
-		change := api.FileChange{Path: name + "/" + apps.RecordFile, Content: content.Content, Size: content.Size}
-		mark := api.FileChange{Path: name + "/" + apps.ReadOnlyFile, Content: content.Content, Size: content.Size} // Any content will do.
-		if _, err := c.ChangeFiles(ctx, demoApps, []api.FileChange{change, mark}, nil); err != nil {
+		changes := []api.FileChange{{Path: name + "/" + apps.ReadOnlyFile, Content: content.Content, Size: content.Size}} // Any content will do.
+		if record != nil {
+			changes = append(changes, api.FileChange{Path: name + "/" + apps.RecordFile, Content: content.Content, Size: content.Size})
+		}
+		if _, err := c.ChangeFiles(ctx, demoApps, changes, nil); err != nil {
 			return err
 		}
 	}

@@ -95,14 +95,14 @@ func planApp(c *command.Call, dir, app string) (none uploadPlan, dirs []string, 
 }
 
 // warnOfLeftSecrets warns if a folder that is about to move is an app with secrets, because they belong to its name.
-func warnOfLeftSecrets(c *command.Call, from, to location) {
+func warnOfLeftSecrets(c *command.Call, from location) {
 	if from.library != api.AppsLibrary || apps.CheckName(from.path) != nil {
 		return
 	}
 
 	secrets, _ := command.ListAll(c, command.WithFilter(c.API.AppSecrets, from.path)) // An error only costs the warning.
 	if n := len(secrets.Items); n > 0 {
-		c.Warn("%s keeps its %s, so the moved app runs without; usher secret list --app %s lists what to set with --app %s",
-			from.path, output.Plural(n, "secret"), output.ShellQuote(from.path), output.ShellQuote(to.path))
+		c.Warn("the name %s keeps its %s, so set them for the new name too; usher secret list --app %s lists them",
+			from.path, output.Plural(n, "secret"), output.ShellQuote(from.path))
 	}
 }

@@ -39,10 +39,7 @@ func ConfirmDiscard(c *command.Call, change func(context.Context) (api.Published
 // spareOutputs keeps the upload of a directory from deleting the output of an app's script, which no directory is expected to have.
 // It also keeps a downloaded copy from replacing the output of an incremental script.
 func (p *uploadPlan) spareOutputs(c *command.Call) {
-	// The API deletes the output of an app that loses its script. Without apps.ReadOnlyFile, an app would lose its saves again.
-	p.toDelete = slices.DeleteFunc(p.toDelete, func(f api.File) bool {
-		return p.isOutput(f.Path) || p.isAppFile(f.Path, apps.ReadOnlyFile)
-	})
+	p.toDelete = slices.DeleteFunc(p.toDelete, func(f api.File) bool { return p.isSpared(f.Path) })
 
 	published := p.existing.byPath()
 	p.files = slices.DeleteFunc(p.files, func(f localFile) bool {
@@ -60,10 +57,16 @@ func (p *uploadPlan) spareOutputs(c *command.Call) {
 }
 
 // isOutput reports whether a path in the plan's library is that of a script's output.
-func (p uploadPlan) isOutput(path string) bool { return p.isAppFile(path, fsm.OutputFile) }
+func (p uploadPlan) isOutput(path string) bool {
+	_, name, _ := strings.Cut(path, "/")
+	return p.existing.library == api.AppsLibrary && name == fsm.OutputFile
+}
 
-// isAppFile reports whether a path in the plan's library is that of the named file at the top of an app.
-func (p uploadPlan) isAppFile(path, name string) bool {
-	_, inApp, _ := strings.Cut(path, "/")
-	return p.existing.library == api.AppsLibrary && inApp == name
+// isSpared reports whether a file in the plan's library stays although the directory lacks it. The API deletes the output of an app that
+// loses its script.
+func (p uploadPlan) isSpared(path string) bool {
+	app, name, _ := strings.Cut(path, "/")
+	isInApp := func(f localFile) bool { return strings.HasPrefix(f.path, app+"/") }
+	keepsAppReadOnly := name == apps.ReadOnlyFile && slices.ContainsFunc(p.files, isInApp)
+	return p.isOutput(path) || p.existing.library == api.AppsLibrary && (keepsAppReadOnly || app+"/" == api.KeptOutputs)
 }

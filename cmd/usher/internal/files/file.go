@@ -447,7 +447,7 @@ func copyFiles(c *command.Call, move bool) error {
 	}
 
 	if move && from.folder {
-		warnOfLeftSecrets(c, from.location, to)
+		warnOfLeftSecrets(c, from.location)
 	}
 	return publish(c, out)
 }

@@ -630,7 +630,7 @@ func (p uploadPlan) equal(now selection) *comparison {
 		delete(existing, folded)
 	}
 	for folded, f := range existing {
-		if !ignores(p.library, f.Path) && !isDirectory(*f) && !p.isOutput(f.Path) {
+		if !ignores(p.library, f.Path) && !isDirectory(*f) && !p.isSpared(f.Path) {
 			e.Others++
 			e.overtaken = e.overtaken || before[folded] == nil
 		}

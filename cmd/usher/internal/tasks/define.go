@@ -414,7 +414,7 @@ func secretSet(c *command.Call) error {
 	}
 
 	// Scripts that rotate a secret are warned, but need no --yes.
-	a := appOfSecret(c)
+	a := announceRestart(c)
 	if endedPages(a) > 0 && c.Terminal.In && file != "-" {
 		if err := c.Confirm("set secret %s", c.Arg(0)); err != nil {
 			return err
@@ -438,8 +438,8 @@ func secretSet(c *command.Call) error {
 	return c.Print(s, func(o *output.Printer) { o.Line("secret %s is set", s.Name) })
 }
 
-// appOfSecret returns the app that --app names, if any, and warns if a change of its secrets ends pages.
-func appOfSecret(c *command.Call) (a api.App) {
+// announceRestart warns if a change of the secrets of the app that --app names ends pages. It returns that app, if any.
+func announceRestart(c *command.Call) (a api.App) {
 	if c.CLI.IsSet("app") {
 		a, _ = command.InvokeWith(c, c.API.App, c.CLI.String("app")) // The app need not exist yet.
 	}
@@ -486,7 +486,7 @@ func secretList(c *command.Call) error {
 }
 
 func secretRemove(c *command.Call) error {
-	a := appOfSecret(c)
+	a := announceRestart(c)
 	if err := c.Confirm("delete secret %s", c.Arg(0)); err != nil {
 		return err
 	}

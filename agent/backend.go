@@ -150,12 +150,10 @@ func (b *backend) Local() rpc.Local {
 			Name: e.Name(), URL: e.Config().URL.String(), Health: st.Health, Since: st.Since, Error: st.Err, Documents: []string{},
 			FromCluster: e.Config().FromCluster,
 		}
+		le.Recent = b.door.Recent(e.Name())
 		if c := b.door.Circuit(e.Name()); c.State != circuit.Closed {
-			le.Error = "its circuit is " + string(c.State) + ": it did not respond to several requests in a row"
-			// Health checks may still pass while the door sends the engine no requests.
-			if c.State == circuit.Open && le.Health == peer.Healthy {
-				le.Health = peer.Unhealthy
-			}
+			le.Tripped, le.Error = true, "its circuit is "+string(c.State)+" at "+b.Name()+": it did not respond to several requests in a row"
+			le.Health = le.Health.Shown(le.Tripped)
 		}
 		if l, ok := load.Engine(e.Name()); ok {
 			le.Sessions, le.InFlight, le.Documents = l.Sessions, l.InFlight, append(le.Documents, l.Documents...)

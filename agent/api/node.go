@@ -179,6 +179,29 @@ type Engine struct {
 	AbsentSessions int `json:"absent_sessions,omitempty"`
 	// SameServer names the active shared engines of other applications that have this one's URL. Lists omit it.
 	SameServer []string `json:"same_server,omitempty"`
+
+	// Recent describes the requests of the last five minutes. Lists have it only with details.
+	Recent *Responses `json:"recent,omitempty"`
+}
+
+// Responses describes the requests that an engine has received, as counted by the nodes that have forwarded them.
+type Responses struct {
+	Requests int      `json:"requests"`
+	Errors   int      `json:"errors"` // a status of 500 or higher, a timeout, or a connection that closed without a response
+	Median   Duration `json:"median"` // of the time until a response begins
+	P95      Duration `json:"p95"`
+	Missing  []Ref    `json:"missing,omitempty"` // the nodes that supplied no counts
+}
+
+// IsKnown reports whether r has requests, or is complete without any. r may be nil.
+func (r *Responses) IsKnown() bool { return r != nil && (r.Requests > 0 || len(r.Missing) == 0) }
+
+// MissingNames returns the names of the nodes in Missing. r may be nil.
+func (r *Responses) MissingNames() (names []string) {
+	for i := 0; r != nil && i < len(r.Missing); i++ {
+		names = append(names, r.Missing[i].Name)
+	}
+	return names
 }
 
 // Values of Engine.Origin.

@@ -22,7 +22,7 @@ import (
 // accessLine holds the access log fields of a request, except for its outcome. It holds only copies, because a WebSocket is logged
 // long after the memory of its request has been reused.
 type accessLine struct {
-	method, path, request, document, user string
+	method, host, path, request, document, user string
 
 	client  netip.Addr
 	engine  peer.EngineID
@@ -43,7 +43,7 @@ type combinedLine struct {
 func (r *request) accessLine(engine peer.EngineID, session session.ID) *accessLine {
 	a := &accessLine{
 		method: string(r.Method), path: unescapedPath(r.wholePath()), request: string(r.id), document: string(r.document),
-		user: string(r.user), client: r.client.addr.IP, engine: engine, session: session,
+		host: string(r.client.host), user: string(r.user), client: r.client.addr.IP, engine: engine, session: session,
 	}
 	if r.set.AccessFormat == AccessCombined {
 		field := func(name string) string {
@@ -78,7 +78,7 @@ func (d *Door) writeAccess(a *accessLine, status int, bytes int64, took time.Dur
 	}
 	e := d.cfg.AccessLog.Info().Str(logs.Method, a.method).Str(logs.Path, a.path).
 		Int(logs.Status, status).Int64(fieldLogBytes, bytes).Int64(logs.Duration, took.Milliseconds())
-	e = e.Str(fieldLogRequest, a.request)
+	e = e.Str(fieldLogHost, a.host).Str(fieldLogRequest, a.request)
 	if a.client.IsValid() {
 		e = e.Str(fieldLogClient, a.client.String())
 	}
@@ -97,8 +97,8 @@ func (d *Door) writeAccess(a *accessLine, status int, bytes int64, took time.Dur
 	e.Msg("request")
 }
 
-// format returns a line in the combined format of Apache httpd (mod_log_config), followed by the request ID: host, -, user, [time],
-// "request", status, bytes, "referer", "user agent", ID.
+// format returns a line in the combined format of Apache httpd (mod_log_config), followed by the request ID and the host: client, -, user,
+// [time], "request", status, bytes, "referer", "user agent", ID, host.
 func (c *combinedLine) format(a *accessLine, began time.Time, status int, bytes int64) []byte {
 	b := make([]byte, 0, 256)
 	if a.client.IsValid() {
@@ -118,6 +118,7 @@ func (c *combinedLine) format(a *accessLine, began time.Time, status int, bytes 
 	b = appendQuoted(append(b, ' '), c.referer)
 	b = appendQuoted(append(b, ' '), c.agent)
 	b = appendWord(append(b, ' '), a.request)
+	b = appendWord(append(b, ' '), a.host)
 	return append(b, '\n')
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 // combinedForm strictly matches a line in the combined format: no field may contain its own delimiter.
-var combinedForm = regexp.MustCompile(`^(\S+) - ([!-~]+) \[(\d\d/[A-Z][a-z][a-z]/\d{4}:\d\d:\d\d:\d\d [+-]\d{4})\] "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" (\d{1,3}) (\d+) "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" ([!-~]+)\n$`)
+var combinedForm = regexp.MustCompile(`^(\S+) - ([!-~]+) \[(\d\d/[A-Z][a-z][a-z]/\d{4}:\d\d:\d\d:\d\d [+-]\d{4})\] "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" (\d{1,3}) (\d+) "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" ([!-~]+) ([!-~]+)\n$`)
 
 func TestSignInParametersAreAlwaysRedacted(t *testing.T) {
 	s := &Settings{OwnPath: "/usher/"}
@@ -63,9 +63,9 @@ func TestRedactionHidesNamedParametersInAnySpelling(t *testing.T) {
 
 func TestCombinedLogLineEscapesUntrustedText(t *testing.T) {
 	began := time.Date(2026, 3, 1, 13, 5, 9, 0, time.FixedZone("", 3600))
-	a := accessLine{method: "GET", request: "id-1", user: `a b"c`, client: netip.MustParseAddr("2001:db8::1")}
+	a := accessLine{method: "GET", host: "a.test", request: "id-1", user: `a b"c`, client: netip.MustParseAddr("2001:db8::1")}
 	c := combinedLine{target: `/x?q="\`, proto: "HTTP/1.1", agent: "Mozilla/5.0 (é)\n", referer: ""}
-	want := `2001:db8::1 - a\x20b\"c [01/Mar/2026:13:05:09 +0100] "GET /x?q=\"\\ HTTP/1.1" 200 12 "-" "Mozilla/5.0 (\xc3\xa9)\x0a" id-1` + "\n"
+	want := `2001:db8::1 - a\x20b\"c [01/Mar/2026:13:05:09 +0100] "GET /x?q=\"\\ HTTP/1.1" 200 12 "-" "Mozilla/5.0 (\xc3\xa9)\x0a" id-1 a.test` + "\n"
 	if got := string(c.format(&a, began, 200, 12)); got != want {
 		t.Errorf("format returned\n%swant\n%s", got, want)
 	}
@@ -84,7 +84,7 @@ func FuzzCombinedLine(f *testing.F) {
 			return
 		}
 		names := []string{"token"}
-		a := accessLine{method: method, user: user, request: id}
+		a := accessLine{method: method, user: user, request: id, host: user}
 		c := combinedLine{
 			target: redacted(target+"?token="+secret, names), proto: "HTTP/1.1",
 			referer: redacted(referer+"?ToKeN="+secret+"&b", names), agent: agent,
@@ -122,7 +122,7 @@ func TestFastAndSlowPathsWriteRedactedCombinedLogLines(t *testing.T) {
 			if m == nil {
 				t.Fatalf("fast path %v: the access log has %q, want one combined line", short, line)
 			}
-			if m[4] != "GET /doc/sales?Ticket=REDACTED&x=%20 HTTP/1.1" || m[5] != "418" || m[6] != "5" ||
+			if m[4] != "GET /doc/sales?Ticket=REDACTED&x=%20 HTTP/1.1" || m[5] != "418" || m[6] != "5" || m[10] != "app.example.test" ||
 				m[7] != "http://a/?ticket=REDACTED" || m[8] != `a \"b\" http://a/?ticket=REDACTED` ||
 				m[1] != "10.9.0.1" || m[2] != "-" || strings.Contains(line, "s3cret") || strings.Contains(line, b.cookies[cookieName]) {
 				t.Errorf("fast path %v: logged %s, want the request's fields with the ticket redacted and no credentials", short, line)

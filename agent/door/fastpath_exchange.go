@@ -68,12 +68,16 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 			if x.row != nil {
 				x.d.reportEngine(x.engine.ID, f.Err)
 			}
+			if x.row != nil && f.IsEngineError() {
+				x.engine.Recent.Record(x.took, true)
+			}
 		}
 		return done
 	}
 	x.recordOutcome(circuit.Answered, circuit.Source{})
 	if x.engine != nil {
 		x.engine.NoteResponse(resp.Status)
+		x.engine.Recent.Record(x.took, resp.Status >= http.StatusInternalServerError && resp.Find("x-usher-waiting", 0) < 0)
 	}
 	// Only another agent may refuse a request, so the same response from a local engine is not treated as a refusal.
 	if x.row == nil && refuses(resp) {
@@ -139,7 +143,9 @@ func (x *fastPath) awaitHead(w *upstream.BorrowedConn, limit int64) (resp *http1
 		resp, err = x.readHead(w)
 	}
 	if x.engine != nil {
-		x.engine.Work.End(x.sentAt.UnixNano(), x.d.cfg.Now().UnixNano())
+		now := x.d.cfg.Now()
+		x.took = now.Sub(x.sentAt)
+		x.engine.Work.End(x.sentAt.UnixNano(), now.UnixNano())
 	}
 	return resp, written, err
 }

@@ -99,7 +99,8 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 	}, func() float64 { return float64(d.conns.Count()) })
 	all := []prometheus.Collector{
 		m.requests, m.refused, m.placements, m.ruledOut.CounterVec, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight,
-		m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, connections, m.arbiterFailures, m.endings,
+		m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, recentResponses{d},
+		connections, m.arbiterFailures, m.endings,
 	}
 	for _, c := range append(all, d.recovery.Collectors()...) {
 		if err := reg.Register(c); err != nil {
@@ -210,5 +211,36 @@ func (c circuitStates) Collect(ch chan<- prometheus.Metric) {
 		}
 		ch <- prometheus.MustNewConstMetric(open, prometheus.GaugeValue, v, name)
 		ch <- prometheus.MustNewConstMetric(opens, prometheus.CounterValue, float64(st.Opens), name)
+	}
+}
+
+// recentResponses collects the requests of the last five minutes at scrape time.
+type recentResponses struct{ d *Door }
+
+func (recentResponses) descs() (requests, errors, seconds *prometheus.Desc) {
+	const prefix, period = "usher_door_engine_recent_", " in the last five minutes."
+	return prometheus.NewDesc(prefix+"requests", "Requests that an engine has received from this node"+period, []string{"engine"}, nil),
+		prometheus.NewDesc(prefix+"errors", "Requests from this node to which an engine gave a 5xx or no response"+period, []string{"engine"}, nil),
+		prometheus.NewDesc(prefix+"response_seconds", "Time until an engine began to respond to this node"+period,
+			[]string{"engine", "percentile"}, nil)
+}
+
+// Describe implements prometheus.Collector.
+func (c recentResponses) Describe(ch chan<- *prometheus.Desc) {
+	requests, errors, seconds := c.descs()
+	ch <- requests
+	ch <- errors
+	ch <- seconds
+}
+
+// Collect implements prometheus.Collector.
+func (c recentResponses) Collect(ch chan<- prometheus.Metric) {
+	requests, errors, seconds := c.descs()
+	for name, e := range c.d.owner.Engines() {
+		r := stats.Responses(e.Recent.Count())
+		ch <- prometheus.MustNewConstMetric(requests, prometheus.GaugeValue, float64(r.Requests), name)
+		ch <- prometheus.MustNewConstMetric(errors, prometheus.GaugeValue, float64(r.Errors), name)
+		ch <- prometheus.MustNewConstMetric(seconds, prometheus.GaugeValue, r.Median.D().Seconds(), name, "50")
+		ch <- prometheus.MustNewConstMetric(seconds, prometheus.GaugeValue, r.P95.D().Seconds(), name, "95")
 	}
 }

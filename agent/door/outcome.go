@@ -18,6 +18,7 @@ import (
 // Log keys that only the door uses.
 const (
 	fieldLogClient  = "client"
+	fieldLogHost    = "host"
 	fieldLogCode    = "code"
 	fieldLogRequest = "request"
 	fieldLogBytes   = "bytes"

@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/node/stats"
 )
 
 func TestAccessLogHasRequestFieldsWithoutQuery(t *testing.T) {
@@ -44,7 +45,8 @@ func TestAccessLogHasRequestFieldsWithoutQuery(t *testing.T) {
 		testkit.OK(t, json.Unmarshal([]byte(lines[0]), &got))
 		want := map[string]any{
 			"level": "info", "message": "request", "method": "GET", "path": "/doc/sales/x", "status": 418.0, "bytes": 5.0,
-			"duration_ms": 1500.0, "client": "10.9.0.1", "engine": string(owner.engine.id), "document": "sales",
+			"duration_ms": 1500.0, "client": "10.9.0.1", "host": "app.example.test",
+			"engine": string(owner.engine.id), "document": "sales",
 			"session": owner.door.Sessions(nil)[0].ID.Short(), "request": owner.engine.last.Header.Get(page.HeaderRequestID),
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
@@ -143,6 +145,48 @@ func TestOnlyServedRequestsAreCountedForSessionAndEngine(t *testing.T) {
 					c.method, c.path, gotSession, gotEngine, session, engine)
 				session, engine = gotSession, gotEngine
 			}
+		}
+	})
+}
+
+func TestOwnerCountsEachRequestOfItsEngineOnceForFiveMinutes(t *testing.T) {
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
+		b := s.severalAt(at, owner, 1)[0]
+		defer b.closeConnections()
+		time.Sleep(6 * time.Minute)
+		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
+			switch r.URL.Path {
+			case "/bad":
+				w.WriteHeader(http.StatusInternalServerError)
+			case "/missing":
+				w.WriteHeader(http.StatusNotFound)
+			case "/starting":
+				w.Header().Set("X-Usher-Waiting", "1")
+				w.WriteHeader(http.StatusServiceUnavailable)
+			case "/hang":
+				hang(w, r)
+			case "/lost":
+				drop(w, r)
+			}
+		})
+		for _, path := range []string{"/", "/", "/bad", "/missing", "/starting", "/lost", "/", "/hang", ownPath + "x"} {
+			b.get(at, path)
+		}
+		b.client.Timeout = time.Second
+		_, _ = b.do(at, http.MethodGet, "/hang", "") // A user who gives up is no error of the engine.
+
+		time.Sleep(4*time.Minute + 45*time.Second)
+		got := stats.Responses(*owner.door.Recent("app"))
+		if got.Requests != 8 || got.Errors != 3 || got.Median.D() > time.Millisecond || got.P95.D() < 2*time.Second {
+			t.Errorf("the owner has counted %+v, want 8 requests, 3 errors, a fast median and the timeout as P95", got)
+		}
+		if n := at.door.Recent("app").Answers.Total(); at != owner && n > 0 {
+			t.Errorf("the entry door has counted %d requests, want none", n)
+		}
+
+		time.Sleep(30 * time.Second)
+		if got := stats.Responses(*owner.door.Recent("app")); got.Requests+got.Errors > 0 {
+			t.Errorf("after five minutes, the owner has %+v, want nothing", got)
 		}
 	})
 }

@@ -186,12 +186,15 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	conn := p.req.conn
 	q.Pin, q.Session = conn.pin(e.Pool), c.Session.Tag()
 	q.ReportsClose, q.Fresh = true, c.WasClosed
-	resp, err := roundTrip(ctx, e, q, p.body, d.cfg.Now)
+	resp, took, err := roundTrip(ctx, e, q, p.body, d.cfg.Now)
 	if err != nil {
 		// BeginRequest refuses dead engines, so a refused connection here means that the engine has just died.
 		f = d.blameSilence(e, session.Diagnose(ctx, err), p.req.Method)
 		if !p.clientFailed() {
 			d.reportEngine(e.ID, err)
+			if f.IsEngineError() && !c.WasClosed { // A request that fails twice is one error.
+				e.Recent.Record(took, true)
+			}
 		}
 		// If another attempt follows, it must open the session as if it were the first.
 		l.Fail(p.outcome(f), p.req.source(), f.Sent && !f.Stale && !f.Unread)
@@ -204,7 +207,9 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	}
 	e.NoteResponse(resp.Status)
 	l.Responded(isNotFound(resp.Status))
-	if resp.Header["X-Usher-Waiting"] == nil { // The engine's page for a document that is starting is neither a success nor a failure.
+	isStarting := resp.Header["X-Usher-Waiting"] != nil // The engine's page for a document that is starting is no failure.
+	e.Recent.Record(took, resp.Status >= http.StatusInternalServerError && !isStarting)
+	if !isStarting {
 		l.RateEngine(c, resp.Status)
 	}
 	if isUnavailable(resp.Status) {
@@ -311,17 +316,24 @@ func millis(s string) time.Duration {
 // roundTrip sends a request to the engine and measures the wait for its response. b is the request's body, or nil.
 func roundTrip(
 	ctx context.Context, e *session.LocalEngine, q *upstream.Request, b *body, now func() time.Time,
-) (*upstream.Response, error) {
-	if b == nil || !b.unread() {
-		began := now().UnixNano()
+) (*upstream.Response, time.Duration, error) {
+	began := now().UnixNano()
+	isSending := b != nil && b.unread()
+	if !isSending {
 		e.Work.Begin(began)
-		defer func() { e.Work.End(began, now().UnixNano()) }()
-		return e.Pool.RoundTrip(ctx, q)
 	}
-	// The client is still sending, and that time is not the engine's work. Count only the wait after the body's last byte.
 	resp, err := e.Pool.RoundTrip(ctx, q)
-	if sent := b.endedAt.Load(); sent != 0 {
-		e.Work.Waited(sent, now().UnixNano())
+	ended := now().UnixNano()
+
+	// The time in which the client is still sending is not the engine's work. Count only the wait after the body's last byte.
+	switch {
+	case !isSending:
+		e.Work.End(began, ended)
+	case b.unread():
+		began = ended
+	default:
+		began = b.endedAt.Load()
+		e.Work.Waited(began, ended)
 	}
-	return resp, err
+	return resp, time.Duration(ended - began), err
 }

@@ -11,9 +11,10 @@ import (
 // A user leaves a hung engine by loading a page; see session.LocalEngine.IsHung. Nothing else moves the session, because the user may
 // prefer to wait for a computation that outlasts the limit.
 
-// checkResponses keeps a request waiting at each engine that may hang.
+// checkResponses ages the counts of each engine, and keeps a request waiting at each one that may hang.
 func (d *Door) checkResponses() {
 	for _, e := range d.owner.Engines() {
+		e.Recent.Tick(d.cfg.Now())
 		if !e.CheckResponses(d.cfg.Now()) {
 			continue
 		}

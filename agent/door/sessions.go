@@ -32,6 +32,14 @@ func (d *Door) Answered() stats.Count {
 	return stats.Count{Answers: d.metrics.total.answers.Times(), Failures: d.metrics.total.failures.Load()}
 }
 
+// Recent returns the requests that a local engine has received in the last five minutes, or nil if there is no such engine.
+func (d *Door) Recent(engine string) *stats.Count {
+	if e := d.owner.Engines()[engine]; e != nil {
+		return new(e.Recent.Count())
+	}
+	return nil
+}
+
 // AnsweredByApplication returns the counts of the responses to each application's users.
 func (d *Door) AnsweredByApplication() *stats.Applications { return &d.metrics.applications }
 

@@ -256,6 +256,16 @@ type EngineLoad struct {
 	Traced int
 	// CertificateEnds is the expiry of the engine's certificate, in Unix seconds, if that is soon or has passed. Otherwise it is 0.
 	CertificateEnds int64
+	// Tripped means that the node's circuit breaker for the engine is not closed. Health stays Healthy while a request may try the engine.
+	Tripped bool
+}
+
+// Shown returns the health that people see. Probes may still pass while the engine's circuit breaker has tripped.
+func (h Health) Shown(tripped bool) Health {
+	if tripped && h == Healthy {
+		return Unhealthy
+	}
+	return h
 }
 
 // MaxDocuments limits the documents listed per engine in a report, to keep gossip messages small.

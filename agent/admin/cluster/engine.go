@@ -15,6 +15,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -43,25 +45,53 @@ func (h *handlers) listEngines(c *rest.Call, v fsm.View, q rest.FindRequest) (ap
 	return out, err
 }
 
-// addDetails adds to engines what only their own agents know. An engine stays as it is if its agent does not respond.
+// addDetails adds to engines what only their own agents know. A shared engine has several.
 func addDetails(c *rest.Call, s overview.State, engines []api.Engine) {
-	byNode := map[api.Ref][]*api.Engine{}
-	for i, e := range engines {
-		if e.Node.ID != s.Self && s.Alive(e.Node.ID) {
-			byNode[e.Node] = append(byNode[e.Node], &engines[i])
+	locals := map[api.Ref]*rpc.Local{}
+	for _, e := range engines {
+		for _, route := range s.Routes().All(e.ID) {
+			locals[rest.RefOf(s.View, route.Node())] = new(rpc.Local)
 		}
 	}
-	fanout.Each(c.BoundedContext(), slices.Collect(maps.Keys(byNode)), func(ctx context.Context, n api.Ref) {
-		local, err := c.Peers().Local(ctx, n.ID)
-		if err != nil {
-			return
-		}
-		for _, l := range local.Engines {
-			if i := slices.IndexFunc(byNode[n], func(e *api.Engine) bool { return e.Name == l.Name }); i >= 0 {
-				overview.AddDetails(byNode[n][i], l)
-			}
+	fanout.Each(c.BoundedContext(), slices.Collect(maps.Keys(locals)), func(ctx context.Context, n api.Ref) {
+		if n.ID == s.Self {
+			*locals[n] = s.Local
+		} else if s.Alive(n.ID) {
+			*locals[n], _ = c.Peers().Local(ctx, n.ID) // A node that does not respond is named as missing.
 		}
 	})
+
+	for i := range engines {
+		e := &engines[i]
+		var counts []stats.Count
+		var missing []api.Ref
+		for _, route := range s.Routes().All(e.ID) {
+			n := rest.RefOf(s.View, route.Node())
+			l := engineIn(locals[n], e.Name)
+			if route == e.ID && l.Name != "" {
+				overview.AddDetails(e, l)
+			}
+			if l.Tripped {
+				e.Health, e.Error = e.Health.Shown(true), l.Error
+			}
+
+			if l.Recent == nil {
+				missing = append(missing, n)
+			} else {
+				counts = append(counts, *l.Recent)
+			}
+		}
+		e.Recent = stats.Responses(counts...)
+		e.Recent.Missing = slices.SortedFunc(slices.Values(missing), rest.ByName)
+	}
+}
+
+// engineIn returns a node's engine, or the zero value.
+func engineIn(local *rpc.Local, name string) rpc.LocalEngine {
+	if i := slices.IndexFunc(local.Engines, func(l rpc.LocalEngine) bool { return l.Name == name }); i >= 0 {
+		return local.Engines[i]
+	}
+	return rpc.LocalEngine{}
 }
 
 // healthUnknown is the list state of an engine whose health has not been reported.
@@ -112,7 +142,9 @@ func (h *handlers) showEngine(c *rest.Call, v fsm.View) (api.Engine, error) {
 				e.Runs = append(e.Runs, runsOn(c, v, route.Node(), e.Name)...)
 			}
 			e.SameServer = activeTwins(c, v, e)
-			return e, nil
+			one := []api.Engine{e}
+			addDetails(c, s, one)
+			return one[0], nil
 		}
 	}
 	return api.Engine{}, rest.NotFound("node %s has no engine %q", n.Name, excerpt.Of(c.Request.PathValue("engine"), 64))

@@ -72,17 +72,35 @@ func (p *applicationPage) engines() (table, error) {
 	all, err := p.api.Engines(p.ctx(), api.OfApplication(p.Application.Name), api.WithDetails(), api.Page(p.rowsWanted(), ""))
 	p.calls.gathered = true // the details come from the engines' own agents
 	t := table{
-		Title: p.T("Engines"), Of: p.T("Node"), Head: []string{p.T("Engine"), p.T("Address"), p.T("Load"), p.T("Sessions")},
+		Title: p.T("Engines"), Of: p.T("Node"),
+		Head: []string{
+			p.T("Engine"), p.T("Address"), p.T("Load"), p.T("Sessions"), p.T("Requests (5 min)"), p.T("Failed requests"), p.T("Latency (p95)"),
+		},
 		None: p.T("No engine serves this application."), Finder: p.first(max(p.Status.Engines, len(all.Items))),
 	}
 	origins := map[string]string{api.OriginFile: p.T("from the node's file"), api.OriginCluster: p.T("defined by the cluster")}
 	for _, e := range all.Items {
-		t.Rows = append(t.Rows, row{Key: string(e.ID), Name: e.Node.Name, Href: at("nodes", e.Node.Name), Cells: []cell{
+		t.Rows = append(t.Rows, row{Key: string(e.ID), Name: e.Node.Name, Href: at("nodes", e.Node.Name), Cells: append([]cell{
 			{Badge: p.engineHealth(e), More: e.Error}, {Text: e.URL, More: origins[e.Origin]},
 			{Text: p.UsageText(e.Usage)}, {Text: p.Number(e.Sessions)},
-		}})
+		}, p.recentCells(e.Recent)...)})
 	}
 	return t, err
+}
+
+// recentCells returns an engine's requests, errors and response time. What is unknown is empty.
+func (p *applicationPage) recentCells(r *api.Responses) []cell {
+	cells := make([]cell, 3)
+	if r.IsKnown() {
+		cells = text(p.Number(r.Requests), p.Number(r.Errors), "")
+	}
+	if r != nil && r.Requests > 0 {
+		cells[2].Text = p.Number(int(r.P95.D().Milliseconds())) + " ms"
+	}
+	if missing := r.MissingNames(); len(missing) > 0 {
+		cells[0].More = p.T("without %s", strings.Join(missing, ", "))
+	}
+	return cells
 }
 
 // engineHealth is like EngineBadge, but spells out every state.

@@ -181,7 +181,7 @@ func addRoutes(e *api.Engine, all routes.Table) {
 	own := peer.EngineLoad{Name: e.Name, Sessions: e.Sessions, InFlight: e.InFlight, Documents: e.Documents, Usage: all[e.Name][0].Load.Usage}
 	total := all.AddOthers(e.Node.ID, own)
 	e.Sessions, e.InFlight, e.Documents, e.Usage = total.Sessions, total.InFlight, rest.NonNil(total.Documents), api.UsageOf(total.Usage)
-	e.AbsentSessions = all.Absent(e.Name)
+	e.AbsentSessions, e.Health = all.Absent(e.Name), e.Health.Shown(all.IsTripped(e.Name))
 	e.Shared, e.NodeState = true, peer.StateActive // No node's state applies to it.
 	for _, r := range all[e.Name] {
 		if r.Works() && !r.Gone() {
@@ -222,7 +222,7 @@ func fromLocal(e *api.Engine, l rpc.LocalEngine) {
 }
 
 func fromReport(e *api.Engine, l peer.EngineLoad, age time.Duration) {
-	e.Health, e.Sessions, e.InFlight, e.Documents = l.Health, l.Sessions, l.InFlight, rest.NonNil(l.Documents)
+	e.Health, e.Sessions, e.InFlight, e.Documents = l.Health.Shown(l.Tripped), l.Sessions, l.InFlight, rest.NonNil(l.Documents)
 	if l.Permille >= 0 {
 		permille := l.Permille
 		e.LoadPermille = &permille

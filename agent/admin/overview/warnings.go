@@ -381,7 +381,7 @@ func (s State) nodeWarnings(nodes []api.Node) []api.Warning {
 			out = append(out, w)
 		}
 		if n.Status == peer.StatusAlive {
-			out = append(out, engineWarnings(n, s.Peers.Of(n.ID).Load)...)
+			out = append(out, s.engineWarnings(n, s.Peers.Of(n.ID).Load)...)
 		}
 	}
 	return out
@@ -437,7 +437,7 @@ func (s State) missesRestart(n api.Node) bool {
 	return s.Now.Time().Sub(stopped) >= placement.RestartGrace
 }
 
-func engineWarnings(n api.Node, load peer.Load) []api.Warning {
+func (s State) engineWarnings(n api.Node, load peer.Load) []api.Warning {
 	var out []api.Warning
 	for _, e := range n.Engines {
 		object := api.WarningObject{Kind: "engine", Name: n.Name + "/" + e.Name}
@@ -459,6 +459,9 @@ func engineWarnings(n api.Node, load peer.Load) []api.Warning {
 		// Only a person can tell a hung engine from one that is computing.
 		ifHung := "; if it is hung, move its users with " + drain + " --move, and activate it again after the repair"
 		switch {
+		case e.Health == peer.Unhealthy && (reported.Tripped || e.Shared && s.Routes().IsTripped(e.Name)):
+			out = append(out, NewWarning(api.WarnEngineUnhealthy, object, what+" is unhealthy: it does not respond to requests",
+				"usher engine list shows its errors, and where its circuit is open"+ifHung))
 		case e.Health == peer.Dead || e.Health == peer.Unhealthy:
 			next := "usher node show " + n.Name + " shows the result of the last health probe"
 			if reported.Busy {

@@ -141,6 +141,7 @@ func germanConsole() map[string]string {
 		"Reason: %s.":                        "Grund: %s.",
 		"Recent changes":                     "Letzte Änderungen",
 		"Remove":                             "Entfernen",
+		"Requests (5 min)":                   "Anfragen (5 Min.)",
 		"Requests":                           "Anfragen",
 		"Resilience":                         "Ausfallsicherheit",
 		"Results for %s":                     "Ergebnisse für %s",

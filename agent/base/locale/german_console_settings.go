@@ -211,6 +211,7 @@ func germanConsoleSettings() map[string]string {
 		"all other hosts":        "alle übrigen Hosts",
 		"defined by the cluster": "vom Cluster definiert",
 		"from the node's file":   "aus der Datei des Knotens",
+		"without %s":             "ohne %s",
 		"no report":              "keine Meldung",
 		"not overridden":         "nicht überschrieben",
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -127,16 +128,18 @@ type Ports struct {
 
 // LocalEngine is the status of an engine as seen by its own node.
 type LocalEngine struct {
-	Name         string      `json:"name"`
-	URL          string      `json:"url"`
-	Health       peer.Health `json:"health"`
-	Since        time.Time   `json:"since,omitzero"`
-	Error        string      `json:"error,omitempty"`
-	Sessions     int         `json:"sessions"`
-	InFlight     int         `json:"in_flight"`
-	LoadPermille *int        `json:"load_permille"` // null if the engine reports no load
-	Documents    []string    `json:"documents"`
-	FromCluster  bool        `json:"from_cluster,omitempty"` // see engine.Config.FromCluster
+	Name         string       `json:"name"`
+	URL          string       `json:"url"`
+	Health       peer.Health  `json:"health"`
+	Since        time.Time    `json:"since,omitzero"`
+	Error        string       `json:"error,omitempty"`
+	Sessions     int          `json:"sessions"`
+	InFlight     int          `json:"in_flight"`
+	LoadPermille *int         `json:"load_permille"` // null if the engine reports no load
+	Documents    []string     `json:"documents"`
+	FromCluster  bool         `json:"from_cluster,omitempty"` // see engine.Config.FromCluster
+	Tripped      bool         `json:"tripped,omitempty"`      // see peer.EngineLoad.Tripped
+	Recent       *stats.Count `json:"recent,omitempty"`       // nil from an agent of 0.10.0
 }
 
 // EngineTrial asks a node to connect to the URLs that an application is about to define as engines.

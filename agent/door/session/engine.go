@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -54,6 +55,7 @@ type LocalEngine struct {
 	answered atomic.Uint64 // requests served since the agent started
 	isHung   atomic.Bool   // a copy of silence.isHung for the fast path
 	Circuit  circuit.Circuit
+	Recent   stats.Recent // the requests that it has received from this node
 	limits   func(engine string) Limits
 
 	mu        sync.Mutex

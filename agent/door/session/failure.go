@@ -190,6 +190,11 @@ func (f *Failure) ForOwner() *Failure {
 	return f
 }
 
+// IsEngineError reports whether an engine has received the request, and has failed to respond through no fault of the client or the agent.
+func (f *Failure) IsEngineError() bool {
+	return f.Sent && !f.Unread && !f.ClientGone && !errors.Is(f.Err, upstream.ErrEnded)
+}
+
 // Outcome classifies a failure for the circuit breaker. It returns Unclear for failures that the client may have caused, for
 // refused connections and silence, which the health check handles, and for stale connections, after which the next attempt counts.
 func (f *Failure) Outcome() circuit.Outcome {

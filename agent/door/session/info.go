@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -78,6 +79,7 @@ func (o *Owner) Loads() []peer.EngineLoad {
 		if probed, _ := e.Health(); probed == peer.Healthy && l.Health != probed && o.routes().Has(l.Name) {
 			l.Busy = true
 		}
+		l.Tripped = e.Circuit.Status(o.cfg.Now(), o.cfg.Circuit()).State != circuit.Closed
 		l.Traced = traced[l.Name]
 		l.Sessions += o.closing.unfinished(e, o.table)
 		out = append(out, l)

@@ -163,6 +163,11 @@ func (t Table) IsBusyElsewhere(name string, node peer.ID) bool {
 	return slices.ContainsFunc(t[name], func(r Route) bool { return r.Node.ID != node && !r.Gone() && r.Load.Busy })
 }
 
+// IsTripped reports whether a live node's circuit breaker for an engine is not closed. Each route has its own.
+func (t Table) IsTripped(name string) bool {
+	return slices.ContainsFunc(t[name], func(r Route) bool { return !r.Gone() && r.Load.Tripped })
+}
+
 // LastWorking returns the route that has most recently reported an engine as working, even if its node has failed since, or nil. It leaves
 // out the nodes for which skipped returns true.
 func (t Table) LastWorking(name string, skipped func(peer.ID) bool) *Route {

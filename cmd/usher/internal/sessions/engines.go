@@ -41,6 +41,7 @@ func engineList(c *command.Call) error {
 	}
 	return c.PrintState(l, l.Meta, func(o *output.Printer) {
 		var rows [][]string
+		var missing []string
 		for _, e := range l.Items {
 			health := cmp.Or(string(e.Health), "unknown")
 			if state := cmp.Or(notActive(e.NodeState), notActive(e.State)); state != "" {
@@ -50,16 +51,32 @@ func engineList(c *command.Call) error {
 			if e.Shared {
 				node = "via " + node
 			}
-			rows = append(rows, []string{
-				e.Name, node, e.Application, health, output.Load(e.Usage), fmt.Sprint(e.Sessions), e.Origin, e.URL, e.Error,
-			})
+			rows = append(rows, slices.Concat(
+				[]string{e.Name, node, e.Application, health, output.Load(e.Usage), fmt.Sprint(e.Sessions)},
+				recentColumns(e.Recent), []string{e.Origin, e.URL, e.Error},
+			))
+			missing = append(missing, e.Recent.MissingNames()...)
 		}
 		if len(rows) == 0 {
 			o.Line("there is no such engine; add one with usher application add NAME --host HOST --engine URL")
 			return
 		}
-		o.Table([]string{"ENGINE", "NODE", "APPLICATION", "HEALTH", "LOAD", "SESSIONS", "ORIGIN", "URL", "ERROR"}, rows)
+		o.Table([]string{"ENGINE", "NODE", "APPLICATION", "HEALTH", "LOAD", "SESSIONS", "REQUESTS/5M", "FAILED", "P95", "ORIGIN", "URL", "ERROR"}, rows)
+		if len(missing) > 0 {
+			o.Line("the requests through %s are not counted", strings.Join(slices.Compact(slices.Sorted(slices.Values(missing))), ", "))
+		}
 	})
+}
+
+// recentColumns returns an engine's requests, errors and response time. What is unknown is empty.
+func recentColumns(r *api.Responses) []string {
+	switch {
+	case !r.IsKnown():
+		return []string{"", "", ""}
+	case r.Requests == 0:
+		return []string{"0", "0", ""}
+	}
+	return []string{fmt.Sprint(r.Requests), fmt.Sprint(r.Errors), r.P95.D().String()}
 }
 
 func notActive(s peer.State) string {

@@ -1,6 +1,7 @@
 package safeguard
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -110,6 +111,15 @@ func (t Trial) RemovedEngines(nodes []api.Node) []api.Caution {
 	}
 	return question(t.T("this removes engines with %s and disconnects their pages; to avoid that, first run usher node drain NODE "+
 		"--engine ENGINE", t.Count(sessions, "1 session", "%s sessions")))
+}
+
+// SeveralAddresses warns of engine URLs whose names stand for several machines. rivals has their addresses by URL.
+func (t Trial) SeveralAddresses(rivals map[string][]string) (out []api.Caution) {
+	for _, url := range slices.Sorted(maps.Keys(rivals)) {
+		out = append(out, warning(t.T("%s has the addresses %s, and usher uses only one while that responds; if they are different "+
+			"servers, add each as an engine", url, strings.Join(rivals[url], ", ")))...)
+	}
+	return out
 }
 
 // removes reports whether an application that stays has defined the engine e on node n, and no longer does.

@@ -38,6 +38,7 @@ type nodeTrial struct {
 	checks  []api.EngineCheck       // empty if the node declines such engines
 	trust   map[int]rpc.EngineTrust // by index in checks
 	refusal string
+	rivals  map[string][]string // by URL; see rpc.TriedURL
 }
 
 // Review has the selected nodes try the engine URLs of the applications in which these or their nodes differ between two states. It
@@ -56,6 +57,7 @@ func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out Engine
 	out.Cautions = c.Trial(before, after).RemovedEngines(r.Overview.State(before).Nodes())
 
 	var gaining []string
+	rivals := map[string][]string{}
 	for _, t := range r.tryAll(c, before, after, changed) {
 		if t.refusal != "" {
 			return out, rest.Invalid(t.refusal, "nothing was changed; correct the URL, or select other nodes")
@@ -65,11 +67,13 @@ func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out Engine
 				"nothing was changed; select other nodes with --node or --tag")
 		}
 		out.Checks = append(out.Checks, t.checks...)
+		maps.Copy(rivals, t.rivals)
 		getsOwnEngine := slices.ContainsFunc(t.checks, func(check api.EngineCheck) bool { return !after.IsShared(check.Engine.Name()) })
 		if getsOwnEngine && t.node.State == peer.StateActive && !t.node.Serves() {
 			gaining = append(gaining, t.node.Name)
 		}
 	}
+	out.Cautions = append(out.Cautions, c.Trial(before, after).SeveralAddresses(rivals)...)
 	for _, a := range changed {
 		if why := unreachable(before, after, a, out.Checks); why != "" {
 			out.Doubts = append(out.Doubts, rest.NewProblem(http.StatusConflict, api.CodeEngineUnreachable, why,
@@ -101,7 +105,7 @@ func sameNodes(before, after fsm.View, old, a *fsm.Application) bool {
 func (r EngineReviewer) tryAll(c *rest.Call, before, after fsm.View, applications []*fsm.Application) []*nodeTrial {
 	trials := map[api.Ref]*nodeTrial{}
 	for _, n := range after.Nodes() {
-		t, ref := &nodeTrial{node: n, trust: map[int]rpc.EngineTrust{}}, api.Ref{ID: n.ID, Name: n.Name}
+		t, ref := &nodeTrial{node: n, trust: map[int]rpc.EngineTrust{}, rivals: map[string][]string{}}, api.Ref{ID: n.ID, Name: n.Name}
 		for _, a := range applications {
 			for i := 0; i < len(a.EngineURLs) && a.Selects(n); i++ {
 				// Earlier releases have accepted the other URLs whatever their certificates were.
@@ -145,6 +149,9 @@ func (r EngineReviewer) try(ctx context.Context, c *rest.Call, t *nodeTrial) {
 		t.checks = nil
 	}
 	for i := range min(len(t.checks), len(result.URLs)) {
+		if rivals := result.URLs[i].Rivals; len(rivals) > 0 {
+			t.rivals[t.checks[i].URL] = rivals
+		}
 		if t.checks[i].Problem = result.URLs[i].Problem; result.URLs[i].Refused {
 			t.refusal = result.URLs[i].Problem
 		}

@@ -82,16 +82,17 @@ func (g *Guard) check(host string, a netip.Addr) error {
 // DialContext is like net.Dialer.DialContext for TCP. It resolves a name once and tries the allowed addresses in order. It returns
 // the error for the first address tried, or a *ForbiddenError if none is allowed.
 func (g *Guard) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
-	return g.dial(ctx, network, addr, g.nw)
+	return g.dial(ctx, network, addr, nil)
 }
 
 // DialKnown is like DialContext, but uses a name's last addresses while the name servers fail. It is meant for the few names that the
-// configuration contains.
+// configuration contains. It also prefers the same address for every connection, because a server keeps its users' work.
 func (g *Guard) DialKnown(ctx context.Context, network, addr string) (net.Conn, error) {
 	return g.dial(ctx, network, addr, &g.known)
 }
 
-func (g *Guard) dial(ctx context.Context, network, addr string, names resolver) (net.Conn, error) {
+// dial uses known, unless that is nil, to resolve a name and to order its addresses.
+func (g *Guard) dial(ctx context.Context, network, addr string, known *knownNames) (net.Conn, error) {
 	if network != "tcp" {
 		return nil, net.UnknownNetworkError(network)
 	}
@@ -105,13 +106,21 @@ func (g *Guard) dial(ctx context.Context, network, addr string, names resolver) 
 		}
 		return g.nw.DialContext(ctx, network, addr)
 	}
+
+	var names resolver = g.nw
+	if known != nil {
+		names = known
+	}
 	good, err := g.lookUp(ctx, host, names)
 	if err != nil {
 		return nil, err
 	}
+	known.sort(good, port)
+
 	var first error
 	for i, a := range good {
 		c, err := g.try(ctx, net.JoinHostPort(a, port), len(good)-i)
+		known.note(net.JoinHostPort(a, port), err)
 		if err == nil {
 			return c, nil
 		}

@@ -1,10 +1,14 @@
 package egress
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"os"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -28,6 +32,58 @@ func Unreachable(err error) bool {
 type knownNames struct {
 	servers resolver
 	last    sync.Map // a []string for each name
+	silent  sync.Map // for each address and port, the time.Time when a dial last got no response
+}
+
+// avoidFor is how long an address that has not responded is tried last.
+const avoidFor = time.Minute
+
+// sort orders addresses alike on all nodes, except that those which have recently not responded come last. It keeps the resolver's choice
+// of the family, which depends on this machine's routes. It does nothing if k is nil.
+func (k *knownNames) sort(addrs []string, port string) {
+	if k == nil {
+		return
+	}
+
+	prefers4 := netip.MustParseAddr(addrs[0]).Is4()
+	rank := func(text string) (n int) {
+		if at, ok := k.silent.Load(net.JoinHostPort(text, port)); ok && time.Since(at.(time.Time)) < avoidFor {
+			n = 2
+		}
+		if netip.MustParseAddr(text).Is4() != prefers4 {
+			n++
+		}
+		return n
+	}
+	slices.SortFunc(addrs, func(a, b string) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a, b)) })
+}
+
+// note records the result of a dial. It does nothing if k is nil.
+func (k *knownNames) note(addr string, err error) {
+	switch {
+	case k == nil:
+	case err == nil:
+		k.silent.Delete(addr)
+	case os.IsTimeout(err) || Unreachable(err):
+		k.silent.Store(addr, time.Now())
+	}
+}
+
+// Rivals returns the sorted addresses of a name that probably belong to different machines: several in one family, other than loopback.
+func Rivals(found []string) (rivals []string) {
+	byFamily := map[bool][]string{}
+	for _, text := range found {
+		if a, err := netip.ParseAddr(text); err == nil && !a.IsLoopback() {
+			byFamily[a.Is4()] = append(byFamily[a.Is4()], text)
+		}
+	}
+
+	for _, all := range byFamily {
+		if all = slices.Compact(slices.Sorted(slices.Values(all))); len(all) > 1 {
+			rivals = append(rivals, all...)
+		}
+	}
+	return slices.Sorted(slices.Values(rivals))
 }
 
 // LookupHost always asks the name servers first. If they say that the name does not exist, it forgets the addresses, because those may

@@ -3,6 +3,8 @@ package egress
 import (
 	"context"
 	"net"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,4 +53,60 @@ func TestKnownNameKeepsItsAddressOnlyWhileLookupsFail(t *testing.T) {
 			}
 		}
 	})
+}
+
+// rotatingNames is a network whose name servers rotate their records. Dials to the address silent get no response.
+type rotatingNames struct {
+	records []string
+	silent  string
+	dialed  []string
+}
+
+func (n *rotatingNames) LookupHost(context.Context, string) ([]string, error) {
+	n.records[0], n.records[1] = n.records[1], n.records[0]
+	return slices.Clone(n.records), nil
+}
+
+func (n *rotatingNames) DialContext(ctx context.Context, _, addr string) (net.Conn, error) {
+	n.dialed = append(n.dialed, addr)
+	if addr == n.silent {
+		<-ctx.Done()
+	}
+	return nil, ctx.Err()
+}
+
+func TestEngineKeepsOneAddressAndTriesASilentOneLast(t *testing.T) {
+	const first, second = "[fd00::1]:80", "[fd00::2]:80"
+	synctest.Test(t, func(t *testing.T) {
+		network := &rotatingNames{records: []string{"fd00::1", "fd00::2", "10.0.0.1"}} // The resolver prefers IPv6.
+		g := New(network)
+		want := func(when string, dial func(context.Context, string, string) (net.Conn, error), addrs ...string) {
+			t.Helper()
+			network.dialed = nil
+			for range 2 {
+				_, _ = dial(t.Context(), "tcp", "engine:80")
+			}
+			if !slices.Equal(network.dialed, addrs) {
+				t.Errorf("%s, two connections dialed %v, want %v", when, network.dialed, addrs)
+			}
+		}
+
+		want("for other hosts", g.DialContext, second, first)
+		want("for an engine", g.DialKnown, first, first)
+		network.silent = first
+		want("while its address is silent", g.DialKnown, first, second, second)
+		network.silent = ""
+		time.Sleep(avoidFor)
+		want("a minute later", g.DialKnown, first, first)
+	})
+}
+
+func TestOnlySeveralRemoteAddressesOfOneFamilyAreRivals(t *testing.T) {
+	for found, want := range map[string]string{
+		"10.0.0.2 fd00::1 10.0.0.1": "10.0.0.1 10.0.0.2", "fd00::1 10.0.0.1": "", "127.0.0.1 127.0.1.1 ::1": "", "10.0.0.1 10.0.0.1": "",
+	} {
+		if got := strings.Join(Rivals(strings.Fields(found)), " "); got != want {
+			t.Errorf("Rivals(%s) = %q, want %q", found, got, want)
+		}
+	}
 }

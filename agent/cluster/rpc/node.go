@@ -164,8 +164,9 @@ type EngineTrialResult struct {
 
 // TriedURL is the outcome for one URL of an EngineTrial.
 type TriedURL struct {
-	Problem string `json:"problem,omitempty"` // names the node; empty if the URL accepts connections
-	Refused bool   `json:"refused,omitempty"` // the node would never use this URL
+	Problem string   `json:"problem,omitempty"` // names the node; empty if the URL accepts connections
+	Refused bool     `json:"refused,omitempty"` // the node would never use this URL
+	Rivals  []string `json:"rivals,omitempty"`  // the addresses of its name, if they seem to be several machines
 }
 
 // Local returns a node's local status.

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
@@ -171,8 +172,9 @@ const engineTrialTimeout = 1500 * time.Millisecond
 
 // Trial is the outcome of connecting to one URL.
 type Trial struct {
-	Problem string // names the node; empty if the URL accepts connections
-	Refused bool   // the node would never use this URL
+	Problem string   // names the node; empty if the URL accepts connections
+	Refused bool     // the node would never use this URL
+	Rivals  []string // see egress.Rivals
 }
 
 // Try connects to engine URLs before an application stores them. It sends nothing on the connections, except for a TLS
@@ -190,6 +192,8 @@ func (s *Set) Try(ctx context.Context, cfg config.Config, urls []string, trust m
 				return
 			}
 			out[i] = s.tryEngine(ctx, cfg, u, trust[i])
+			found, _ := s.options.Network.LookupHost(ctx, u.Hostname()) // The dial has reported any failure.
+			out[i].Rivals = egress.Rivals(found)
 		})
 	}
 	all.Wait()

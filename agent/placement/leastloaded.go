@@ -73,7 +73,7 @@ func leastLoadedScore(sessions int, l Load, weight int) int64 {
 		cost, fresh := fraction(u.SessionCost), fraction(u.Fresh)+float64(sessions-l.Sessions)
 		assumed := minSessionCost * min(max(crowding, 1), maxSurcharge)
 		allowance := lookAhead*cost + fresh*max(cost, l.Baseline.SessionCost, assumed)/share
-		score += math.Pow(max(0, math.Hypot(requests, fraction(u.Pressure))+allowance-lightLoad), 2)
+		score += math.Pow(max(0, math.Hypot(requests, fraction(max(u.Pressure, l.Baseline.CPU)))+allowance-lightLoad), 2)
 	}
 	return int64(min(math.Round(score*1e6), 1<<53))
 }
@@ -84,6 +84,7 @@ func fraction(permille int) float64 { return float64(permille) / 1000 }
 type Baseline struct {
 	Sessions    float64 // the average sessions per engine of DefaultWeight, if each engine had one more
 	SessionCost float64 // the engines' median, which is also assumed for an engine that is too idle to measure
+	CPU         int     // for a shared engine, whose machine no agent measures: the others' average, in permille
 	// Unmeasured is set if an engine has no measured usage. It would look idle, so only sessions count.
 	Unmeasured bool
 }
@@ -107,6 +108,18 @@ func BaselineOf(cs []Candidate) Baseline {
 	return b
 }
 
+// averageCPU returns the average CPU use of the machines that have an agent, or 0 if there are none.
+func averageCPU(cs []Candidate) int {
+	sum, n := 0, 0
+	for i := range cs {
+		if !cs[i].Shared {
+			sum += cs[i].Load.CPUPermille
+			n++
+		}
+	}
+	return sum / max(n, 1)
+}
+
 // Tiers splits cs into the groups that a door tries one after the other, and sets the baseline in each. For strategies that use
 // load, saturated engines come last. Apart from that, the door's own site comes first. No group is empty.
 func Tiers(s Strategy, cs []Candidate) [][]Candidate {
@@ -122,9 +135,12 @@ func Tiers(s Strategy, cs []Candidate) [][]Candidate {
 	}
 	tiers = slices.DeleteFunc(tiers, func(tier []Candidate) bool { return tier == nil })
 	for _, tier := range tiers {
-		baseline := BaselineOf(tier)
+		baseline, cpu := BaselineOf(tier), averageCPU(tier)
 		for i := range tier {
 			tier[i].Load.Baseline = baseline
+			if tier[i].Shared {
+				tier[i].Load.Baseline.CPU = cpu
+			}
 		}
 		spreadUsers(tier)
 	}

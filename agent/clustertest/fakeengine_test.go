@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -46,6 +47,7 @@ type fakeEngine struct {
 	hangsUntil atomic.Int64 // until when it responds to no probe, request or message, in Unix nanoseconds
 	delay      atomic.Int64 // how much longer each probe and request takes, in nanoseconds
 
+	rejectsEarly  atomic.Bool // unknown paths get their 404 even while it hangs
 	dropsRequests atomic.Bool // only probes get a response
 
 	failWith atomic.Int64 // if nonzero, the status code of every echo response
@@ -159,7 +161,9 @@ func (e *fakeEngine) handler() http.Handler {
 		if delay := e.delay.Load(); delay > 0 {
 			pause(r.Context(), time.Duration(delay))
 		}
-		e.hang(r.Context())
+		if !e.rejectsEarly.Load() || !strings.HasPrefix(r.URL.Path, "/.well-known/") {
+			e.hang(r.Context())
+		}
 		mux.ServeHTTP(w, r)
 	})
 }

@@ -149,10 +149,10 @@ func TestPageLoadLeavesAHungEngineAndCutsNothing(t *testing.T) {
 			}
 		}
 
-		began := time.Now()
 		if got := c.users[0].Get("/poll", "User-Agent", "Mozilla/5.0"); got.status != http.StatusGatewayTimeout {
-			t.Errorf("a browser's poll got %v, want 504 at once, so that its connection is free for the page", got)
+			t.Errorf("a browser's poll got %v, want 504, so that its connection is free for the page", got)
 		}
+		began := time.Now()
 		c.wantPages("after the limit", c.second)
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("the pages took %v, want at most a second", took)
@@ -177,6 +177,25 @@ func TestPageLoadLeavesAHungEngineAndCutsNothing(t *testing.T) {
 		isOther := func(a api.Access) bool { return a.Reason != "engine-hung" }
 		if len(records.Items) != len(c.users) || slices.ContainsFunc(records.Items, isOther) {
 			t.Errorf("the records are %+v, want one with the reason engine-hung for each user", records.Items)
+		}
+	})
+}
+
+func TestPageLoadLeavesAHungEngineThatStillRejectsUnknownPaths(t *testing.T) {
+	withProbes(t, []string{"/health"}, func(c *hungCluster) {
+		c.first.rejectsEarly.Store(true)
+		c.first.hangFor(time.Hour)
+		time.Sleep(hangLimit + 20*time.Second)
+		c.wantPages("after the limit", c.second)
+	})
+}
+
+func TestPollAtTheEndOfALongComputationIsServed(t *testing.T) {
+	withProbes(t, []string{"/health"}, func(c *hungCluster) {
+		c.first.hangFor(hangLimit + 30*time.Second)
+		time.Sleep(hangLimit + 29500*time.Millisecond)
+		if got := c.users[0].Get("/poll", "User-Agent", "Mozilla/5.0"); got.Node != c.first.node.Name {
+			c.T.Errorf("the poll got %v, want the response of its engine", got)
 		}
 	})
 }

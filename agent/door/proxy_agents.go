@@ -187,6 +187,9 @@ func (d *Door) agentRequest(p *reply) (*upstream.Request, error) {
 	t := p.req.set.Traffic
 	t.MaxBodyBytes = 0 // the entry door enforces this limit
 	t.BodyIdle = p.req.bodyIdle()
+	if p.r.Header[fieldTakesTurns] != nil { // Only the entry door sees the client's other uploads.
+		t.BodyIdle = max(t.BodyIdle, longestTurn)
+	}
 	if t.BodyIdle > 0 {
 		t.BodyIdle += ownerGrace // let the entry door time out first, because it names the limit to the user
 	}

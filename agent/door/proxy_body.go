@@ -23,6 +23,9 @@ import (
 // maxReplay is the largest request body that is buffered so that the request can be retried.
 const maxReplay = 64 << 10
 
+// longestTurn is how long an owner waits for an upload that pauses while its client sends others by HTTP/2.
+const longestTurn = time.Hour
+
 // Errors for a request body that the client failed to send.
 var (
 	errBodyTooLarge = errors.New("request body is larger than allowed")

@@ -40,6 +40,9 @@ func (x *exchange) try(ctx context.Context) (f *session.Failure) {
 		f = x.d.forwardToEngine(ctx, c, q, x.reply, x.set.Traffic.WebSocketPing)
 	} else {
 		writeClaim(q.Header, c)
+		if x.mayAwaitTurn() {
+			q.Header[fieldTakesTurns] = []string{"1"}
+		}
 		f = x.forwardToOwner(ctx, q, node)
 	}
 	return f.On(b.Engine)
@@ -97,11 +100,17 @@ func (x *exchange) prepare(b balancer.Binding) (session.Claim, *upstream.Request
 		}
 	}
 	q := x.d.request(x.reply, x.header, x.body)
+	if x.mayAwaitTurn() {
+		q.BodyIdle = -1 // The body has its own limit, which knows of the other streams.
+	}
 	if cookies != nil {
 		cookies.restore(q.Header)
 	}
 	return c, q
 }
+
+// mayAwaitTurn reports whether the request is an upload by HTTP/2, which may pause while the client sends others.
+func (x *exchange) mayAwaitTurn() bool { return x.body.streamed() && x.req.conn.parent != nil }
 
 // forwardToOwner sends the request once to a remote owner, directly or through a relay. It first waits for one that is silent.
 func (x *exchange) forwardToOwner(ctx context.Context, q *upstream.Request, node peer.ID) *session.Failure {
@@ -162,14 +171,14 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	defer leave()
 	l, f := d.owner.BeginRequest(ctx, c)
 	if f != nil && f.CircuitOpenFor > 0 {
-		return cmp.Or(d.leaveIfHung(c, p.req), d.leaveIfBroken(c, q, p.req.set, nil), f)
+		return cmp.Or(d.leaveIfHung(ctx, c, p.req), d.leaveIfBroken(c, q, p.req.set, nil), f)
 	}
 	if f != nil {
 		return f
 	}
 
 	// This comes after BeginRequest, because the session may have ended or moved, or be another user's.
-	if f := d.leaveIfHung(c, p.req); f != nil {
+	if f := d.leaveIfHung(ctx, c, p.req); f != nil {
 		l.Fail(circuit.Unclear, circuit.Source{}, false)
 		return f
 	}

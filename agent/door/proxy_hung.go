@@ -2,6 +2,8 @@ package door
 
 import (
 	"bytes"
+	"context"
+	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -10,6 +12,9 @@ import (
 
 // A user leaves a hung engine by loading a page; see session.LocalEngine.IsHung. Nothing else moves the session, because the user may
 // prefer to wait for a computation that outlasts the limit.
+
+// pollPatience is how long a browser's poll waits for a hung engine to show a sign of life.
+const pollPatience = time.Second
 
 // checkResponses ages the counts of each engine, and keeps a request waiting at each one that may hang.
 func (d *Door) checkResponses() {
@@ -24,8 +29,22 @@ func (d *Door) checkResponses() {
 		}
 		d.spawn(func() {
 			defer d.asking.Delete(e)
-			d.tryPath(e, testPath)
+			d.awaitResponse(e)
 		})
+	}
+}
+
+// awaitResponse keeps one request waiting at an engine. That is its health probe if possible, because a framework or a web server in front
+// rejects an unknown path without running the code that hangs.
+func (d *Door) awaitResponse(e *session.LocalEngine) {
+	ctx, cancel := context.WithTimeout(d.life.ctx, d.settings().OfEngine(e.Name()).Traffic.HeadTimeout)
+	defer cancel()
+
+	status, isSent := e.Engine.(session.Probed).AwaitProbe(ctx) // CheckResponses asks for no other engine.
+	if !isSent {
+		d.tryPath(e, testPath)
+	} else if status != 0 {
+		e.NoteResponse(status)
 	}
 }
 
@@ -47,15 +66,15 @@ func (r *request) isPoll() bool {
 }
 
 // leaveIfHung returns the failure of a request that must not wait for a hung engine, or nil. For a page, that failure moves the session.
-func (d *Door) leaveIfHung(c session.Claim, r *request) *session.Failure {
+func (d *Door) leaveIfHung(ctx context.Context, c session.Claim, r *request) *session.Failure {
 	e := d.owner.Engines()[c.Engine]
 	if e == nil {
 		return nil
 	}
 
 	// Each route to a shared engine sees only its own responses, so one must have waited in vain, and the others must not object.
-	isHung := e.IsHung() || c.SeenHung && e.IsQuiet(d.cfg.Now())
-	if !isHung || !d.mayLeave(e, c, r.set) {
+	isHung := func() bool { return e.IsHung() || c.SeenHung && e.IsQuiet(d.cfg.Now()) }
+	if !isHung() || !d.mayLeave(e, c, r.set) {
 		return nil
 	}
 
@@ -64,8 +83,9 @@ func (d *Door) leaveIfHung(c session.Claim, r *request) *session.Failure {
 		return session.Refuse(session.RefusedHung)
 	}
 
-	// With HTTP/1.1, a browser has six connections. If polls kept them all waiting, it could not even ask for the page.
-	if r.isPoll() {
+	// With HTTP/1.1, a browser has six connections. If polls kept them all waiting, it could not even ask for the page. But a long
+	// computation may have just ended, so that the response to the agent's own request is about to arrive.
+	if r.isPoll() && pause(ctx, pollPatience) && isHung() {
 		return &session.Failure{Final: page.EngineTimeout}
 	}
 	return nil

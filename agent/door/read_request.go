@@ -222,6 +222,11 @@ func (r *request) sessionNeed() session.Need {
 		case "/favicon.ico", "/robots.txt":
 			return session.Transient
 		}
+		// Browsers fetch a web manifest without cookies. Only the path may say so, or a header would open any page without a seat.
+		isManifest := bytes.HasSuffix(r.Path, []byte(".webmanifest")) || bytes.HasSuffix(r.Path, []byte("/manifest.json"))
+		if isManifest && !r.WebSocket {
+			return session.TransientNoSeat
+		}
 		if agent, ok := r.Get("user-agent"); ok && isMonitor(agent) {
 			return session.Transient
 		}

@@ -286,6 +286,27 @@ func TestNotFoundResponseKeepsNoSession(t *testing.T) {
 	})
 }
 
+func TestWebManifestTakesNoSessionOrSeat(t *testing.T) {
+	for path, want := range map[string]int{
+		"/site.webmanifest": http.StatusOK, "/static/manifest.json": http.StatusOK,
+		"/my-manifest.json": http.StatusPaymentRequired, "/?a.webmanifest": http.StatusPaymentRequired,
+	} {
+		bubble(t, 2, func(s *testCluster) {
+			s.mu.Lock()
+			s.admit = func(context.Context, session.Opening) error { return errors.New("no seat is free") }
+			s.mu.Unlock()
+
+			b := s.browser()
+			defer b.closeConnections()
+			a := b.get(s.nodes[0], path, "Sec-Fetch-Dest", "manifest")
+			synctest.Wait()
+			if a.status != want || len(b.cookies)+s.sessions() > 0 {
+				t.Errorf("GET %s = %d with %d cookies and %d sessions, want %d and none", path, a.status, len(b.cookies), s.sessions(), want)
+			}
+		})
+	}
+}
+
 // TestDocumentSeatIsTakenOnlyIfDocumentExists checks that a document seat, which is permanent, is taken only after the engine has
 // found the document. A user who gets no seat does not see the response.
 func TestDocumentSeatIsTakenOnlyIfDocumentExists(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"os"
 	"time"
@@ -335,11 +336,32 @@ func (e *Engine) probeHealth(ctx context.Context, timeout time.Duration) error {
 	if p.Kind == ProbeGRPC {
 		return e.probeGRPC(ctx, p)
 	}
-	resp, err := e.roundTrip(ctx, request{method: p.Method, target: p.Path, host: p.Host})
+	resp, err := e.roundTrip(ctx, p.request())
 	if err != nil {
 		return contextCause(ctx, err)
 	}
 	return p.checkStatus(resp.status)
+}
+
+// AwaitProbe sends the health probe, and waits for its response until ctx ends. It returns the status, or 0 if there is none. It returns
+// false if the probe only connects.
+func (e *Engine) AwaitProbe(ctx context.Context) (status int, isSent bool) {
+	p := e.Probe()
+	if p.Kind == ProbeTCP {
+		return 0, false
+	}
+	resp, _ := e.roundTrip(ctx, p.request()) // The periodic probes report errors.
+	return resp.status, true
+}
+
+// request returns the request of a probe other than ProbeTCP.
+func (p Probe) request() request {
+	if p.Kind == ProbeGRPC {
+		return request{
+			method: http.MethodPost, target: "/grpc.health.v1.Health/Check", host: p.Host, kind: "application/grpc", body: healthRequest(p.Service),
+		}
+	}
+	return request{method: p.Method, target: p.Path, host: p.Host}
 }
 
 // checkStatus returns an error unless the HTTP status indicates a healthy engine.

@@ -128,10 +128,7 @@ const maxService = 127
 // probeGRPC calls grpc.health.v1.Health/Check. The request's only field is the service name. The response's only field is the
 // status, where 1 means serving.
 func (e *Engine) probeGRPC(ctx context.Context, p Probe) error {
-	resp, err := e.roundTrip(ctx, request{
-		method: http.MethodPost, target: "/grpc.health.v1.Health/Check", host: p.Host, kind: "application/grpc",
-		body: healthRequest(p.Service),
-	})
+	resp, err := e.roundTrip(ctx, p.request())
 	switch {
 	case err != nil:
 		return contextCause(ctx, err)

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"context"
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/ending"
@@ -15,6 +16,8 @@ type Probed interface {
 	FailingFor() time.Duration
 	// LastResponse returns when the engine last responded to a probe. A probe that only connects gets no response.
 	LastResponse() time.Time
+	// AwaitProbe sends a probe, and waits until ctx ends. It returns the status, or 0 if there is none, and false if probes only connect.
+	AwaitProbe(ctx context.Context) (status int, isSent bool)
 }
 
 // IsBroken reports whether the engine accepts connections, but has been failing its probes for long.

@@ -43,6 +43,9 @@ func (h *Handle) FailingFor() time.Duration { return h.current.Load().FailingFor
 // LastResponse implements session.Probed.
 func (h *Handle) LastResponse() time.Time { return h.current.Load().LastResponse() }
 
+// AwaitProbe implements session.Probed.
+func (h *Handle) AwaitProbe(ctx context.Context) (int, bool) { return h.current.Load().AwaitProbe(ctx) }
+
 // Silent implements session.Remote.
 func (h *Handle) Silent() bool { return h.current.Load().Silent() }
 

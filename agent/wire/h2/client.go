@@ -77,6 +77,7 @@ type client struct {
 	pending      []byte // control frames queued under mu, for flushPending to write
 	leaving      leaving
 	idle         time.Time // when the last request ended
+	lastBody     time.Time // when body data last arrived on any stream
 	over         bool
 }
 

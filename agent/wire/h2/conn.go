@@ -50,6 +50,7 @@ type Conn struct {
 	closed      bool
 
 	readBy, writeBy deadline.Deadline
+	readFor         time.Duration     // how far ahead readBy was when it was set
 	begins          deadline.Deadline // with Config.Delay, when the request may start
 }
 
@@ -159,7 +160,7 @@ func (x *Conn) Read(p []byte) (int, error) {
 		switch {
 		case x.closed:
 			return 0, net.ErrClosed
-		case x.readBy.Passed(x.c.s.cfg.Now):
+		case x.readBy.Passed(x.c.s.cfg.Now) && !x.extendRead():
 			return 0, os.ErrDeadlineExceeded
 		case x.gone && (!x.tunnel || len(in) == 0): // A WebSocket's last messages stay readable, as on a closed socket.
 			if x.tunnel && x.c.vanished.Load() {
@@ -184,6 +185,17 @@ func (x *Conn) Read(p []byte) (int, error) {
 		}
 		x.readable.Wait()
 	}
+}
+
+// extendRead moves the read deadline if the client is still sending a body on any stream, and reports whether it did. A client may upload
+// its files one after the other. The caller holds the lock.
+func (x *Conn) extendRead() bool {
+	until := x.c.lastBody.Add(x.readFor)
+	if x.connect || x.readFor <= 0 || !x.c.s.cfg.Now().Before(until) {
+		return false
+	}
+	x.readBy.Set(until, x.c.s.cfg.Now)
+	return true
 }
 
 // readableNow returns the bytes that Read may deliver. Data after a WebSocket handshake is withheld until the handshake is
@@ -320,7 +332,7 @@ func (x *Conn) SetDeadline(t time.Time) error {
 	return errors.Join(x.SetReadDeadline(t), x.SetWriteDeadline(t))
 }
 
-// SetReadDeadline implements net.Conn.
+// SetReadDeadline implements net.Conn. Body data on other streams extends the deadline.
 func (x *Conn) SetReadDeadline(t time.Time) error { return x.set(&x.readBy, t) }
 
 // SetWriteDeadline implements net.Conn. The deadline limits waits for flow control. A client that stops reading altogether is
@@ -334,5 +346,8 @@ func (x *Conn) set(d *deadline.Deadline, t time.Time) error {
 		return net.ErrClosed
 	}
 	d.Set(t, x.c.s.cfg.Now)
+	if d == &x.readBy && d.IsSet() {
+		x.readFor = t.Sub(x.c.s.cfg.Now())
+	}
 	return nil
 }

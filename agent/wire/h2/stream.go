@@ -158,6 +158,9 @@ func (c *client) handleData(f frameHeader, p []byte) *fault {
 		return nil
 	}
 	c.free(0) // The client's window has shrunk, so a window update may be due.
+	if len(p) > 0 && !x.connect {
+		c.lastBody = c.s.cfg.Now()
+	}
 	if bad = x.add(p, whole); bad == nil && f.has(flagEndStream) {
 		bad = x.complete(nil)
 	}

@@ -41,6 +41,8 @@ LIMITS: dict[tuple[str, str], float] = {
     ("one freezes and loses power", "stuck"): 0,
     ("one server deadlocks", "moved"): math.inf,
     ("one server deadlocks", "stuck"): 0,
+    ("one deadlocks, but sends 404", "moved"): math.inf,
+    ("one deadlocks, but sends 404", "stuck"): 0,
     ("one holds a lock for 50 s", "moved"): 0,
     ("one holds a lock for 50 s", "stuck"): 0,
     ("one needs 5 s for everything", "moved"): 0,

@@ -24,6 +24,15 @@ restart_server() {
   start_plain_server "$1"
 }
 
+# crash_server sends one request that ends the server of its user. The restart takes longer than usher waits for one.
+crash_server() {
+  local host ask=(guest 3 curl --silent --max-time 30 --output /dev/null --cookie /run/jar --cookie-jar /run/jar --header 'Host: pair.example.com')
+  "${ask[@]}" http://10.0.0.100:8080/
+  "${ask[@]}" http://10.0.0.100:8080/crash
+  sleep 8
+  for host in 11 12; do guest 3 systemctl is-active --quiet "plain-$host" || start_plain_server "$host"; done
+}
+
 # silence_server HOST outlasts the 25 seconds after which usher moves a silent server's users.
 silence_server() {
   guest 3 ip address delete "10.0.0.$1/24" dev eth0
@@ -75,6 +84,7 @@ run_events() {
   stop_node "$1" $((3 - $(holder))) 'other passive' # One node may own both servers, so each must be the passive one once.
   measure "$1" 'the only server restarts' single restart_server 13
   measure "$1" 'one server restarts' pair restart_server 11
+  measure "$1" 'a request crashes its server' pair crash_server
   measure "$1" 'one server falls silent' pair silence_server 11
   measure "$1" 'one health page fails' pair fail_health 11
   measure "$1" 'all health pages fail' pair fail_health 11 12 13
@@ -112,22 +122,24 @@ run_silences() {
 
 add_gunicorns() {
   local name port=8001
-  expect "busy makes room, because a node has at most 16 engines" guest 1 usher application remove --yes busy
-  for name in deadlock lock slow; do
+  for name in busy named; do
+    expect "$name makes room, because a node has at most 16 engines" guest 1 usher application remove --yes "$name"
+  done
+  for name in deadlock lock slow routed; do
     expect "the Gunicorns of $name are added" guest 1 usher application add "$name" --host "$name.example.com" \
       --setting door.head_timeout=1m --engine "http://10.0.0.3:$port" --engine "http://10.0.0.3:$((port + 1))"
     port=$((port + 2))
   done
 }
 
-# run_hangs BALANCER starts new Gunicorns, because it leaves one deadlocked. Their threads keep the workers' own timeout from ending that.
+# run_hangs BALANCER starts new Gunicorns, because it leaves two deadlocked. Their threads keep the workers' own timeout from ending that.
 run_hangs() {
   local port
-  for port in {8001..8006}; do
+  for port in {8001..8008}; do
     guest 3 systemd-run --quiet --collect --unit "gunicorn-$port" --property KillSignal=KILL \
       gunicorn --chdir /root --threads 16 --bind "10.0.0.3:$port" hung
   done
-  for port in {8001..8006}; do expect "Gunicorn on port $port responds" soon responds "10.0.0.3:$port"; done
+  for port in {8001..8008}; do expect "Gunicorn on port $port responds" soon responds "10.0.0.3:$port"; done
   [ "$1" != usher ] || add_gunicorns
   sleep 8 # Both balancers need up to six seconds to react.
 

@@ -2,6 +2,8 @@
 
     /hold?SECONDS    holds the lock for that long
     /delay?SECONDS   makes all later requests take that long, without the lock
+
+From port 8007 on, it rejects unknown paths before it takes the lock, as Flask does.
 """
 
 import threading
@@ -15,6 +17,10 @@ delay: float = 0
 
 def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
     global delay
+    if int(environ["SERVER_PORT"]) >= 8007 and environ["PATH_INFO"] not in ("/", "/poll", "/hold"):
+        start_response("404 Not Found", [])
+        return []
+
     with lock:
         if environ["PATH_INFO"] == "/hold":
             time.sleep(float(environ["QUERY_STRING"]))

@@ -62,6 +62,7 @@ func run(ctx context.Context, balancer, profile string) error {
 		{name: "one server deadlocks", application: "deadlock", port: 8001, order: "/hold?3600"},
 		{name: "one holds a lock for 50 s", application: "lock", port: 8003, order: "/hold?50"},
 		{name: "one needs 5 s for everything", application: "slow", port: 8005, order: "/delay?5"},
+		{name: "one deadlocks, but sends 404", application: "routed", port: 8007, order: "/hold?3600"},
 	}
 	for _, e := range events {
 		if err := e.addUsers(b); err != nil {

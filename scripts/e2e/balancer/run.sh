@@ -5,9 +5,9 @@
 #   ./scripts/e2e/balancer/run.sh [power|events|silences|hangs]    all by default; USHER_BINARY may name the binary
 #
 # power: the nodes lose power in turn, and every user of Shiny and Jupyter must return to their server and kernel.
-# events: nodes and servers stop, restart, fail and drain, and users must lose no more with usher than with HAProxy.
+# events: nodes and servers stop, restart, crash, fail and drain, and users must lose no more with usher than with HAProxy.
 # silences: servers accept no connection for different reasons, and only the one whose machine is gone may lose its connections.
-# hangs: Chromium's users reload while Gunicorn deadlocks, computes or is slow, and only the deadlock may move them.
+# hangs: Chromium's users reload while Gunicorn deadlocks, computes or is slow, and only a deadlock may move them.
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"

@@ -1,4 +1,7 @@
-"""server.py ADDRESS responds with its address, and echoes WebSocket messages. Its health page fails while /run/ill-ADDRESS exists."""
+"""server.py ADDRESS responds with its address, and echoes WebSocket messages. Its health page fails while /run/ill-ADDRESS exists.
+
+/crash ends the process.
+"""
 
 import os
 import sys
@@ -13,6 +16,8 @@ ADDRESS: str = sys.argv[1]
 def respond(connection: ServerConnection, request: Request) -> Response | None:
     if request.path == "/socket":
         return None
+    if request.path == "/crash":
+        os._exit(1)
     is_ill = request.path == "/health" and os.path.exists(f"/run/ill-{ADDRESS}")
     return connection.respond(HTTPStatus.SERVICE_UNAVAILABLE if is_ill else HTTPStatus.OK, ADDRESS)
 

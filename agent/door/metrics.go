@@ -8,9 +8,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/node/stats"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // metrics are the door's Prometheus metrics. Label values come from fixed lists or are names of rules and local engines.
@@ -99,8 +101,7 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 	}, func() float64 { return float64(d.conns.Count()) })
 	all := []prometheus.Collector{
 		m.requests, m.refused, m.placements, m.ruledOut.CounterVec, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight,
-		m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, recentResponses{d},
-		connections, m.arbiterFailures, m.endings,
+		m.websockets, m.idleWarnings, m.queries, m.seconds, engineMetrics{d}, connections, m.arbiterFailures, m.endings,
 	}
 	for _, c := range append(all, d.recovery.Collectors()...) {
 		if err := reg.Register(c); err != nil {
@@ -126,33 +127,60 @@ func (m *metrics) countUnreachable(s peers.Reachability) {
 
 func (m *metrics) observeQuery(took time.Duration) { m.queries.Observe(took.Seconds()) }
 
-// engineCounts collects the metrics of the local engines at scrape time.
-type engineCounts struct{ d *Door }
+// engineMetrics collects the metrics of the local engines at scrape time.
+type engineMetrics struct{ d *Door }
 
-func (engineCounts) descs() (sessions, inFlight, requests *prometheus.Desc) {
-	return prometheus.NewDesc("usher_door_sessions", "Sessions on a local engine.", []string{"engine"}, nil),
-		prometheus.NewDesc("usher_door_engine_in_flight", "Requests in progress on a local engine.", []string{"engine"}, nil),
-		prometheus.NewDesc("usher_door_engine_requests_total",
-			"Requests served by a local engine, including those from other doors. WebSockets count when they end.", []string{"engine"}, nil)
+// engineState is what the metrics of one engine are read from.
+type engineState struct {
+	load    peer.EngineLoad
+	served  uint64
+	circuit circuit.Status
+	recent  api.Responses
+}
+
+// each calls f for every metric of an engine.
+func (e engineState) each(f func(desc *prometheus.Desc, kind prometheus.ValueType, value float64)) {
+	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
+	add := func(name string, kind prometheus.ValueType, value float64, help string) {
+		f(prometheus.NewDesc("usher_door_"+name, help, []string{"engine"}, nil), kind, value)
+	}
+
+	add("sessions", gauge, float64(e.load.Sessions), "Sessions on a local engine.")
+	add("engine_in_flight", gauge, float64(e.load.InFlight), "Requests in progress on a local engine.")
+	add("engine_requests_total", counter, float64(e.served),
+		"Requests served by a local engine, including those from other doors. WebSockets count when they end.")
+
+	tripped := 0.0
+	if e.load.Tripped {
+		tripped = 1
+	}
+	add("circuit_open", gauge, tripped, "1 while the circuit breaker of a local engine is open or half-open.")
+	add("circuit_opened_total", counter, float64(e.circuit.Opens),
+		"Times that the circuit breaker of a local engine opened, including after failed probes.")
+
+	add("engine_recent_requests", gauge, float64(e.recent.Requests), "Requests that an engine has got from this node in the last five minutes.")
+	add("engine_recent_errors", gauge, float64(e.recent.Errors), "Those of an engine's recent requests that got a 5xx or no response.")
+	add("engine_recent_median_seconds", gauge, e.recent.Median.D().Seconds(), "Time within which half of an engine's recent responses began.")
+	add("engine_recent_p95_seconds", gauge, e.recent.P95.D().Seconds(), "Time within which 95 % of an engine's recent responses began.")
 }
 
 // Describe implements prometheus.Collector.
-func (c engineCounts) Describe(ch chan<- *prometheus.Desc) {
-	sessions, inFlight, requests := c.descs()
-	ch <- sessions
-	ch <- inFlight
-	ch <- requests
+func (engineMetrics) Describe(ch chan<- *prometheus.Desc) {
+	engineState{}.each(func(desc *prometheus.Desc, _ prometheus.ValueType, _ float64) { ch <- desc })
 }
 
 // Collect implements prometheus.Collector.
-func (c engineCounts) Collect(ch chan<- prometheus.Metric) {
-	sessions, inFlight, requests := c.descs()
+func (c engineMetrics) Collect(ch chan<- prometheus.Metric) {
 	for _, l := range c.d.Loads() {
-		ch <- prometheus.MustNewConstMetric(sessions, prometheus.GaugeValue, float64(l.Sessions), l.Name)
-		ch <- prometheus.MustNewConstMetric(inFlight, prometheus.GaugeValue, float64(l.InFlight), l.Name)
-	}
-	for name, e := range c.d.owner.Engines() {
-		ch <- prometheus.MustNewConstMetric(requests, prometheus.CounterValue, float64(e.Served()), name)
+		e := c.d.owner.Engines()[l.Name]
+		if e == nil { // It has just been removed.
+			continue
+		}
+
+		state := engineState{l, e.Served(), c.d.Circuit(l.Name), *stats.Responses(e.Recent.Count())}
+		state.each(func(desc *prometheus.Desc, kind prometheus.ValueType, value float64) {
+			ch <- prometheus.MustNewConstMetric(desc, kind, value, l.Name)
+		})
 	}
 }
 
@@ -181,66 +209,5 @@ func class(status int) string {
 		return "none"
 	default:
 		return string("012345"[status/100]) + "xx"
-	}
-}
-
-// circuitStates collects the metrics of the circuit breakers at scrape time.
-type circuitStates struct{ d *Door }
-
-func (circuitStates) descs() (open, opens *prometheus.Desc) {
-	return prometheus.NewDesc("usher_door_circuit_open", "1 while the circuit breaker of a local engine is open or half-open.",
-			[]string{"engine"}, nil),
-		prometheus.NewDesc("usher_door_circuit_opened_total",
-			"Times that the circuit breaker of a local engine opened, including after failed probes.", []string{"engine"}, nil)
-}
-
-// Describe implements prometheus.Collector.
-func (c circuitStates) Describe(ch chan<- *prometheus.Desc) {
-	open, opens := c.descs()
-	ch <- open
-	ch <- opens
-}
-
-// Collect implements prometheus.Collector.
-func (c circuitStates) Collect(ch chan<- prometheus.Metric) {
-	open, opens := c.descs()
-	for name := range c.d.owner.Engines() {
-		st, v := c.d.Circuit(name), 0.0
-		if st.State != circuit.Closed {
-			v = 1
-		}
-		ch <- prometheus.MustNewConstMetric(open, prometheus.GaugeValue, v, name)
-		ch <- prometheus.MustNewConstMetric(opens, prometheus.CounterValue, float64(st.Opens), name)
-	}
-}
-
-// recentResponses collects the requests of the last five minutes at scrape time.
-type recentResponses struct{ d *Door }
-
-func (recentResponses) descs() (requests, errors, seconds *prometheus.Desc) {
-	const prefix, period = "usher_door_engine_recent_", " in the last five minutes."
-	return prometheus.NewDesc(prefix+"requests", "Requests that an engine has received from this node"+period, []string{"engine"}, nil),
-		prometheus.NewDesc(prefix+"errors", "Requests from this node to which an engine gave a 5xx or no response"+period, []string{"engine"}, nil),
-		prometheus.NewDesc(prefix+"response_seconds", "Time until an engine began to respond to this node"+period,
-			[]string{"engine", "percentile"}, nil)
-}
-
-// Describe implements prometheus.Collector.
-func (c recentResponses) Describe(ch chan<- *prometheus.Desc) {
-	requests, errors, seconds := c.descs()
-	ch <- requests
-	ch <- errors
-	ch <- seconds
-}
-
-// Collect implements prometheus.Collector.
-func (c recentResponses) Collect(ch chan<- prometheus.Metric) {
-	requests, errors, seconds := c.descs()
-	for name, e := range c.d.owner.Engines() {
-		r := stats.Responses(e.Recent.Count())
-		ch <- prometheus.MustNewConstMetric(requests, prometheus.GaugeValue, float64(r.Requests), name)
-		ch <- prometheus.MustNewConstMetric(errors, prometheus.GaugeValue, float64(r.Errors), name)
-		ch <- prometheus.MustNewConstMetric(seconds, prometheus.GaugeValue, r.Median.D().Seconds(), name, "50")
-		ch <- prometheus.MustNewConstMetric(seconds, prometheus.GaugeValue, r.P95.D().Seconds(), name, "95")
 	}
 }

@@ -139,12 +139,16 @@ func (c ownerCase) run(s *testCluster) string {
 	got, err := b.do(door, strings.Replace(method, "upload", http.MethodPost, 1), "/doc/sales", body)
 	testkit.OK(s.t, err)
 
-	// Probes of lost nodes have a random delay.
-	result := fmt.Sprintf("%s%d %s after %v", &asked, got.status, cmp.Or(got.code, "from "+got.seen.Engine), time.Since(began).Round(time.Second))
-	if strings.Contains(c.event, "an engine") {
-		result += fmt.Sprintf("; the engine got %d", first.engine.requests()-before)
+	result := fmt.Sprintf("%s%d %s", &asked, got.status, cmp.Or(got.code, "from "+got.seen.Engine))
+	switch took := time.Since(began); {
+	case strings.Contains(c.event, "an engine"):
+		return fmt.Sprintf("%s after %v; the engine got %d", result, took, first.engine.requests()-before)
+	case c.event == "":
+		return fmt.Sprintf("%s after %v", result, took.Round(time.Second))
+	case took < 9*time.Second: // The checks of a lost node have a random delay, so the exact time varies.
+		return result + " in less than a hold"
 	}
-	return result
+	return result + " after the hold"
 }
 
 // preferFirstOfTwo leaves only the engines of the first two nodes, and places sessions on the first if it is a candidate.

@@ -125,3 +125,24 @@ func TestRenameIsPublishedAlthoughALinkTakesTheOldName(t *testing.T) {
 		})
 	}
 }
+
+func TestLinkToAFolderThatIsNoPublishedMoveDeletesNothing(t *testing.T) {
+	for name, replace := range map[string]func(*testing.T, *machine) (target string){
+		"another folder": func(t *testing.T, a *machine) string {
+			testkit.OK(t, os.RemoveAll(a.at("current")))
+			return "v2"
+		},
+		"an ignored place": func(_ *testing.T, a *machine) string {
+			a.move("current", ".venv")
+			return ".venv"
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSharedFolders(t, []string{"current/a", "one", "v2/a", "two"}, func(t *testing.T, a, b *machine) {
+				testkit.OK(t, os.Symlink(replace(t, a), a.at("current")))
+				sleepAndSettle(time.Minute)
+				b.wantFiles("current/a", "one", "v2/a", "two")
+			})
+		})
+	}
+}

@@ -592,8 +592,8 @@ func TestGetRestoresEscapedNamesAndPutRecognizesThem(t *testing.T) {
 			map[string]string{"10:30.csv": "one", "A/x": "two", "a/x": "three", "%esc%.%2E/x": "four"},
 		},
 		"documents": {
-			map[string]string{"%esc%~10%3A30/x": "one", "%esc%10%3A30": "two"},
-			map[string]string{"10:30/x": "one", "%esc%10%3A30": "two"},
+			map[string]string{"%esc%~10%3A30/x": "one", "%esc%10%3A30": "two", "%esc%~%4D%FCller": "three"},
+			map[string]string{"10:30/x": "one", "%esc%10%3A30": "two", "M\xfcller": "three"},
 		},
 	} {
 		f, l, dir := newFixture(t), newFakeLibrary(t, test.have), t.TempDir()

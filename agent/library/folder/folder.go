@@ -82,6 +82,8 @@ type Config struct {
 	Document func(path string) string
 	// Escapes reports whether the library needs a name in one of its directories escaped. It may be nil.
 	Escapes func(dir, name string) bool
+	// Ignores reports whether the library leaves out a path. It may be nil.
+	Ignores func(path string) bool
 	// Reclaim is called before a write is refused for lack of space. It may call DropSpares of any folder, and may be nil.
 	Reclaim func()
 	// Recovering is called before Open finishes a change that a crash has interrupted. It may be nil.

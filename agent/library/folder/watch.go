@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"iter"
 	"maps"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -203,9 +202,14 @@ func (w *Watcher) compareAll(s *scan, expected iter.Seq[string], began time.Time
 		w.notifies = false // The events have been consumed, so only a whole scan can find these changes again.
 		return out, err
 	}
+	moved := w.f.movedBehind(targets, had, out.Skipped)
 	for i, path := range paths {
-		isMoved := had[i].hasMovedTo(targets[out.Skipped.hiderOf(path)])
-		switch c, changed := w.f.compare(path, had[i], isMoved); {
+		link := out.Skipped.hiderOf(path)
+		if link != "" && !moved[link] && !had[i].Deleted {
+			continue
+		}
+
+		switch c, changed := w.f.compare(path, had[i], link != ""); {
 		// The library has deleted the directory's entry, but the directory still contains files, so it must not be reported as new.
 		case changed && IsDirEntry(path) && !c.Gone && !w.dirs[strings.TrimSuffix(path, "/"+dirEntry)]:
 			w.forget(path)
@@ -234,41 +238,48 @@ func (w *Watcher) compareAll(s *scan, expected iter.Seq[string], began time.Time
 
 // examinable leaves out the paths whose state is unknown, because a scan has skipped them. A link to another place in the folder does not
 // hide what has moved there, or the old names would stay outdated on other nodes. targets has the result of innerTarget by skipped path.
-func (f *Folder) examinable(all map[string]bool, skipped Skipped) (paths []string, targets map[string]fs.FileInfo) {
-	targets = map[string]fs.FileInfo{}
+func (f *Folder) examinable(all map[string]bool, skipped Skipped) (paths []string, targets map[string]string) {
+	targets = map[string]string{}
 	for name := range all {
 		hider := skipped.hiderOf(name)
 		if _, isKnown := targets[hider]; !isKnown && skipped[hider] == NotRegular {
 			targets[hider] = f.innerTarget(hider)
 		}
-
-		target := targets[hider]
-		mayHaveMoved := target != nil && (target.IsDir() || name == hider)
-		if hider == "" || mayHaveMoved {
+		if hider == "" || targets[hider] != "" {
 			paths = append(paths, name)
 		}
 	}
 	return paths, targets
 }
 
-// innerTarget returns the metadata of what a symbolic link leads to, or nil unless that is another place in the folder.
-func (f *Folder) innerTarget(name string) fs.FileInfo {
+// innerTarget returns the library's path to which a symbolic link leads, or "" unless that is another place in the folder.
+func (f *Folder) innerTarget(name string) string {
 	top, errTop := filepath.EvalSymlinks(f.cfg.Dir)
 	link := filepath.Join(top, onDisk(name))
 	target, errTarget := filepath.EvalSymlinks(link)
-	isInside := target != link && strings.HasPrefix(target, top+string(filepath.Separator))
-	if errTop != nil || errTarget != nil || !isInside {
-		return nil
+	rel, isInside := strings.CutPrefix(target, top+string(filepath.Separator))
+	if errTop != nil || errTarget != nil || !isInside || target == link {
+		return ""
 	}
-
-	info, _ := os.Lstat(target) //nolint:errcheck // it is nil then
-	return info
+	return f.pathFromDisk(filepath.ToSlash(rel))
 }
 
-// hasMovedTo reports whether a recorded file has moved to the target of a link, which may be nil. A link to another file does not count,
-// because tools replace duplicates with such links.
-func (r record) hasMovedTo(target fs.FileInfo) bool {
-	return target != nil && (target.IsDir() || r.Deleted || r.Inode != 0 && r.Inode == statOf(target).Inode)
+// movedBehind returns the links whose target has one of the recorded files that they hide. A link to other files does not count, because
+// tools replace duplicates with such links. Nor does one to an ignored place, because other nodes would then have neither name.
+func (f *Folder) movedBehind(targets map[string]string, records []record, skipped Skipped) map[string]bool {
+	moved := map[string]bool{}
+	for _, r := range records {
+		link := skipped.hiderOf(path.Clean(r.Path))
+		if link == "" || moved[link] || r.Inode == 0 {
+			continue
+		}
+
+		to := targets[link] + strings.TrimPrefix(r.Path, link)
+		info, err := f.root.Lstat(to)
+		isIgnored := f.cfg.Ignores != nil && f.cfg.Ignores(to)
+		moved[link] = err == nil && statOf(info).Inode == r.Inode && !isIgnored
+	}
+	return moved
 }
 
 // compare compares a path with its record. A path that cannot be examined counts as unchanged. isMoved means that a link has replaced the

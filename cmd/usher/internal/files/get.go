@@ -140,11 +140,12 @@ func planDownloads(c *command.Call, from selection, target string) (downloadResu
 	for _, f := range from.files {
 		one := download{Path: f.Path, File: target, Size: f.Size, version: f}
 		if from.folder {
-			rel, err := filepath.Localize(localName(f.Path, from.relative(f)))
-			if err != nil {
+			// Linux allows names that are not UTF-8, but Localize does not.
+			rel := localName(f.Path, from.relative(f))
+			if _, err := filepath.Localize(strings.ToValidUTF8(rel, "_")); err != nil {
 				return out, command.Failed("download it on another operating system", "%s is not a valid file name on this system", f.Path)
 			}
-			if one.File = pathOnDisk(target, rel); isDirectory(f) {
+			if one.File = pathOnDisk(target, filepath.FromSlash(rel)); isDirectory(f) {
 				out.dirs = append(out.dirs, filepath.Dir(one.File))
 				continue
 			}

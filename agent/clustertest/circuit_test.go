@@ -65,7 +65,7 @@ func TestServerIsUnhealthyUntilEveryCircuitHasClosed(t *testing.T) {
 			for range 5 {
 				b.Get("/")
 			}
-			c.Eventually(time.Minute, "a warning at "+door.Name, func() bool { return isWarned(door) })
+			c.Eventually(time.Minute, "a warning at both nodes", func() bool { return isWarned(owner) && isWarned(other) })
 
 			// The circuit is half-open for most of this time.
 			for range 30 {
@@ -76,7 +76,7 @@ func TestServerIsUnhealthyUntilEveryCircuitHasClosed(t *testing.T) {
 						t.Fatalf("%s lists the server as %s (%s), want it unhealthy for the circuit at %s", n.Name, e.Health, e.Error, door.Name)
 					}
 				}
-				if !isWarned(door) {
+				if !isWarned(owner) || !isWarned(other) {
 					t.Fatalf("the warning about the circuit at %s has ended", door.Name)
 				}
 			}

@@ -78,7 +78,7 @@ func encodeReport(r report) []byte {
 // optionalParts encodes what follows the engines in a report. New parts may only be appended.
 func optionalParts(l peer.Load) [][]byte {
 	var usages, lists, traced, certificates []byte
-	var noReload, fromCluster, builtin, failures uint64 // failures has two bits for each engine, and the others have one
+	var noReload, fromCluster, builtin, tripped, failures uint64 // failures has two bits for each engine, and the others have one
 	for i, e := range l.Engines {
 		usages = appendUsage(usages, e.Usage)
 		lists = binary.AppendUvarint(lists, e.ListHash)
@@ -88,6 +88,7 @@ func optionalParts(l peer.Load) [][]byte {
 		noReload |= bit(e.NoReload) << i
 		fromCluster |= bit(e.FromCluster) << i
 		builtin |= bit(e.Builtin) << i
+		tripped |= bit(e.Tripped) << i
 	}
 	m := l.Minute
 	minute := uvarints(uint64(m.Requests), uint64(m.Failures), uint64(m.Users), uint64(m.Half/minuteUnit), uint64(m.Most/minuteUnit))
@@ -103,7 +104,7 @@ func optionalParts(l peer.Load) [][]byte {
 	return [][]byte{
 		appendString(nil, l.Refuses), minute, alarms, usages, lists, edges,
 		uvarints(noReload), uvarints(bit(l.DoorDown)), uvarints(failures), uvarints(fromCluster), uvarints(builtin), traced,
-		uvarints(bit(l.DiskHangs)), certificates, causes, appendIDs(nil, l.BrokenLinks),
+		uvarints(bit(l.DiskHangs)), certificates, causes, appendIDs(nil, l.BrokenLinks), uvarints(tripped),
 	}
 }
 
@@ -234,6 +235,12 @@ func decodeReport(b []byte) (report, error) {
 	}
 	if d.err == nil && len(d.b) > 0 {
 		r.Load.BrokenLinks = decodeIDs(&d)
+	}
+	if d.err == nil && len(d.b) > 0 {
+		tripped := d.uint("tripped engines", 1<<maxEngines-1)
+		for i := range r.Load.Engines {
+			r.Load.Engines[i].Tripped = tripped>>i&1 != 0
+		}
 	}
 	if d.err != nil {
 		return report{}, d.err

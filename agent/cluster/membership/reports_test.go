@@ -349,7 +349,7 @@ func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	refusing.Load.Unreachable, refusing.Load.DoorDown = []peer.ID{refusing.ID}, true
 	refusing.Load.Engines[0].Usage.Signal, refusing.Load.Engines[0].Usage.Failures = peer.SignalRequests, peer.FailuresSuspected
 	refusing.Load.Engines[0].FromCluster, refusing.Load.Engines[0].Builtin = true, true
-	refusing.Load.Engines[0].Traced = 7
+	refusing.Load.Engines[0].Traced, refusing.Load.Engines[0].Tripped = 7, true
 	refusing.Load.Engines[0].CertificateEnds = 1 << 31
 	refusing.Load.DiskHangs = true
 	refusing.Load.Causes = peer.Causes{peer.CauseSeats}

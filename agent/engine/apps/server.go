@@ -114,7 +114,7 @@ func Open(o Options) (*Server, error) {
 		// Idle connections are closed before the apps close them, which would fail a POST. Gunicorn does so after 2 seconds.
 		transport: &http.Transport{
 			DialContext: o.system.dial, DisableCompression: true, MaxIdleConnsPerHost: 32, IdleConnTimeout: time.Second,
-			MaxResponseHeaderBytes: 64 << 10,
+			MaxResponseHeaderBytes: 64 << 10, Proxy: allowDelivery,
 		},
 	}
 	if err := s.prepare(); err != nil {

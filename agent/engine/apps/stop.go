@@ -238,7 +238,7 @@ func (s *Server) postStop(r *http.Request) any {
 func (s *Server) send(p *process, req *http.Request) (*http.Response, error) {
 	s.locked(func() { p.unanswered++ })
 	defer s.locked(func() { p.unanswered-- })
-	return s.transport.RoundTrip(req)
+	return s.transport.RoundTrip(withDeliveries(req))
 }
 
 // finisher lets a request go on after its client has left, because the app does too, and only the response shows when it has finished.

@@ -55,6 +55,7 @@ var checkAccounts = map[string]account{
 	"file descriptors":      {notice: "file descriptors"},
 	"memory":                {notice: "memory"},
 	"time zones":            {reason: "the output of each affected run says so"},
+	"core dumps":            {reason: "it is a lasting setting of the machine, which harms only if an app crashes"},
 	"other nodes":           {reason: "a cluster of one node is a choice"},
 	"reach *":               {code: api.WarnNodeFailed},
 	"back()":                {code: api.WarnNodeFailed},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -29,6 +30,9 @@ type demoTab struct {
 	nodes []demo.ReadyNode
 	apis  map[string]*api.Client // by the node's name
 	shots int
+
+	chromium *browser.Browser
+	address  string // of the first page
 }
 
 // With -artifacts, the test keeps screenshots of each step. How fast the spread of users evens out depends on the machine's
@@ -81,9 +85,40 @@ func TestDemoPageAgreesWithTheAPIFromStartToEnd(t *testing.T) {
 	}
 }
 
-func openDemoTab(t *testing.T) *demoTab {
+func TestDemoPageFollowsAnEarlyKillAndAnotherTab(t *testing.T) {
+	testtier.E2E(t, "runs the demo and Chromium for about half a minute")
+	v := openDemoTab(t, "--sign-in")
+	v.Until("[...document.links].some(a => a.textContent.includes('Ada'))")
+	v.Eval("[...document.links].find(a => a.textContent.includes('Ada')).click()")
+	v.Until("document.body?.classList.contains('live')")
+
+	// The other tab's selection arrives. A hidden tab does not follow the cluster.
+	other := v.chromium.Open(v.address)
+	other.Until("document.body.classList.contains('live')")
+	other.Click(`[data-filter="region:North"]`, 1)
+	other.Until("document.querySelector('.done #step-select')")
+	v.Do("Page.bringToFront", nil, nil)
+	v.Until("document.querySelector('[data-filter=\"region:North\"][aria-current]')")
+	v.Until("document.querySelector('[data-column=region]').value === 'region:North'")
+
+	v.awaitSaved(1)
+	v.Click("#step-central summary", 1)
+	v.run()
+	v.Until("document.querySelector('.done #step-central')")
+	if offered := v.texts("#step-central code, #step-kill code"); len(offered) > 0 {
+		t.Errorf("the page offers %q, which would lose the quorum", offered)
+	}
+
+	other.Do("Page.bringToFront", nil, nil)
+	other.Click(`[href="/usher/sign-out"]`, 1)
+	other.Until("document.title.includes('signed out')")
+	v.Do("Page.bringToFront", nil, nil)
+	v.shows("#refusal:not([hidden]) b, td", func() []string { return []string{"You need to sign in to access this page."} })
+}
+
+func openDemoTab(t *testing.T, args ...string) *demoTab {
 	chromium := browser.Start(t)
-	v := &demoTab{t: t, demo: startDemoProcess(t, "patient"), apis: map[string]*api.Client{}}
+	v := &demoTab{t: t, chromium: chromium, demo: startDemoProcess(t, "patient", args...), apis: map[string]*api.Client{}}
 	t.Cleanup(func() {
 		testkit.OK(t, v.demo.parent.Process.Signal(os.Interrupt))
 		testkit.OK(t, v.demo.parent.Wait())
@@ -98,7 +133,10 @@ func openDemoTab(t *testing.T) *demoTab {
 		v.apis[n.Name] = c
 	}
 
-	v.Tab = chromium.Open(v.nodes[0].Door + "/doc/sales")
+	v.address = cmp.Or(ready.SignIn, v.nodes[0].Door) + "/doc/sales"
+	v.Tab = chromium.Open("about:blank")
+	v.Do("Page.navigate", map[string]any{"url": v.address}, nil) // Unlike Open, this allows a redirect to the sign-in.
+	v.Until("location.href !== 'about:blank' && document.readyState === 'complete'")
 	return v
 }
 

@@ -56,6 +56,10 @@ func (d *Demo) Up() []DemoNode { return d.where(func(n DemoNode) bool { return n
 // Down returns the other nodes.
 func (d *Demo) Down() []DemoNode { return d.where(func(n DemoNode) bool { return !n.Up }) }
 
+func (d *Demo) allRespond() bool {
+	return !slices.ContainsFunc(d.Nodes, func(n DemoNode) bool { return n.Replica == nil })
+}
+
 // Voters returns the nodes that vote in Raft.
 func (d *Demo) Voters() []DemoNode { return d.where(func(n DemoNode) bool { return n.Voter }) }
 

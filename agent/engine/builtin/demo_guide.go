@@ -34,10 +34,13 @@ func stepsOf(r route, p checklist) []step {
 	hasSpread := r.Crowd.Waves[waveSlow].Over && r.Crowd.Waves[waveEven].Over
 	hasSeats := r.Crowd.Waves[waveSeats].Over || !isOpen && d.Seated
 
-	// A killed node stops responding some seconds before gossip reports it. The first kill may hit the central node by chance. That is
-	// ignored, so that every visitor is led to the schedule.
-	isCentralLost := slices.Contains(p.Done, "restart") && d.Named(p.Central).Replica == nil
+	// The kill that follows the license may hit the central node by chance. That is ignored, so that the visitor is led to the schedule.
+	isByChance := r.MovedFrom == p.Central && slices.Contains(p.Done, "license") && !slices.Contains(p.Done, "restart")
+
+	// A killed node stops responding some seconds before gossip reports it.
+	isCentralLost := p.Central != "" && d.Named(p.Central).Replica == nil && !isByChance
 	hasSuccessor := d.Central() != "" && d.Central() != p.Central
+	hasRestarted := d.Named(r.MovedFrom).Replica != nil || slices.Contains(p.Done, "central") && d.allRespond()
 
 	return []step{
 		{"select", r.Selection != "", true},
@@ -47,7 +50,7 @@ func stepsOf(r route, p checklist) []step {
 		{"license", hasSeats, true},
 		{"kill", hasMoved, hasPeers},
 		{"setting", own != nil && own.IsSet, true},
-		{"restart", d.Named(r.MovedFrom).Replica != nil, hasPeers},
+		{"restart", hasRestarted, hasPeers},
 		{"central", isCentralLost && hasSuccessor, len(d.Voters()) > 2},
 		{"operate", false, true},
 	}
@@ -97,6 +100,8 @@ func (r route) KillObstacle() string {
 	switch {
 	case len(r.Demo.Down()) > 0:
 		return "First restart the node that is down."
+	case !r.Demo.allRespond(): // It may have been killed, and a second kill would lose the quorum.
+		return "Wait, because a node does not respond."
 	case r.Crowd.Busy: // They would die with this node, and their abandoned sessions would take the license's seats.
 		return "Wait until the simulated users have left."
 	case r.Demo.Limited && !r.Demo.Seated:

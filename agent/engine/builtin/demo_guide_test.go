@@ -52,6 +52,37 @@ func TestGuideOpensOneStepAfterAnother(t *testing.T) {
 	}
 }
 
+func TestGuideNoticesACentralNodeThatIsKilledFirst(t *testing.T) {
+	for _, movedFrom := range []string{"", "node-a"} {
+		seen := checklist{}.after(route{Node: "node-c", Demo: threeNodes("", "node-a")})
+		if len(seen.Done) > 0 {
+			t.Errorf("the steps %q are done at the start, want none", seen.Done)
+		}
+
+		// Gossip has not noticed the kill yet.
+		r := route{Node: "node-c", history: history{MovedFrom: movedFrom}, Demo: threeNodes("", "node-b")}
+		r.Demo.Nodes[0].Replica = nil
+		seen = seen.after(r)
+		if !slices.Contains(seen.Done, "central") || slices.Contains(seen.Done, "restart") || r.KillObstacle() == "" {
+			t.Errorf("after the kill, %q are done and the obstacle is %q; want central done, and an obstacle", seen.Done, r.KillObstacle())
+		}
+
+		r.Demo = threeNodes("", "node-b")
+		if seen = seen.after(r); !slices.Contains(seen.Done, "restart") {
+			t.Errorf("after the restart, %q are done, want restart too", seen.Done)
+		}
+	}
+}
+
+func TestBrowserGetsTheListInsteadOfAnUnknownDocument(t *testing.T) {
+	s, _ := newServer(t, map[string]string{"people": people}, demoOf(""))
+	for accept, want := range map[string]string{"text/html": "There is no document named nothere.", "*/*": `"status":404`} {
+		if got := get(s, "/doc/nothere", "Accept", accept); got.Code != 404 || !strings.Contains(got.Body.String(), want) {
+			t.Errorf("with Accept %s, the response is %d %s, want 404 with %q", accept, got.Code, got.Body, want)
+		}
+	}
+}
+
 func TestGuideOmitsImpossibleSteps(t *testing.T) {
 	nodes := threeNodes("", "node-a").Nodes
 	for want, r := range map[string]route{

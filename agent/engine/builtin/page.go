@@ -58,12 +58,14 @@ type pageFrame struct {
 	Style  template.CSS
 	Script template.JS
 	Route  route
+	Loaded string // when the document was loaded; "" in the list
 }
 
 type listPage struct {
 	pageFrame
 	Documents []documentLink
-	More      int // number of documents omitted from the list
+	More      int    // number of documents omitted from the list
+	Missing   string // the document that was requested, but does not exist
 }
 
 type documentLink struct{ Key, Path string }
@@ -78,7 +80,6 @@ type documentPage struct {
 	Problem  string // why the page shows older data than the file
 	Rows     int    // number of matching rows
 	Total    int
-	Loaded   string
 	Choices  []choice
 	Charts   []chart
 	Columns  []columnHead
@@ -108,6 +109,7 @@ type cell struct {
 	Numeric bool
 }
 
+// serveList lists the documents. It also responds to a browser that has requested an unknown one.
 func (s *Server) serveList(w http.ResponseWriter, r *http.Request) {
 	keys, total, err := s.loader.list()
 	if err != nil {
@@ -118,9 +120,13 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	p := listPage{pageFrame: f, More: total - len(keys)}
+	p := listPage{pageFrame: f, More: total - len(keys), Missing: r.PathValue("key")}
 	for _, key := range keys {
 		p.Documents = append(p.Documents, documentLink{key, documentPath(key)})
+	}
+
+	if p.Missing != "" {
+		w.WriteHeader(http.StatusNotFound)
 	}
 	s.render(w, "list", p)
 }
@@ -128,15 +134,22 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request) {
 func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
 	key := r.PathValue("key")
 	t, err := s.loader.open(r.Context(), key)
+	if errors.Is(err, ErrNoDocument) && strings.Contains(r.Header.Get("Accept"), "text/html") {
+		s.serveList(w, r)
+		return
+	}
 	if err != nil {
 		s.writeError(w, key, err)
 		return
 	}
+
+	loaded := t.Loaded.UTC().Format("2006-01-02 15:04:05Z")
 	params := r.URL.Query()
 	part := params.Get("part")
 	params.Del("part")
 	if part == "route" {
 		if f, ok := s.newPageFrame(w, r, key); ok {
+			f.Loaded = loaded
 			s.render(w, "route-part", f)
 		}
 		return
@@ -148,6 +161,9 @@ func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
 	}
 	if ss := s.sessions.find(r); ss != nil && !params.Has("filter") {
 		q.Where = t.known(ss.selected(key))
+	}
+	if s.o.Demo != nil && !params.Has("limit") {
+		q.Limit = demoRows
 	}
 	q.Sums = t.numeric()
 	ans, err := t.Query(q)
@@ -161,10 +177,9 @@ func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
 	}
 	p := documentPage{
 		pageFrame: f, Key: key, Path: documentPath(key), Rows: ans.Rows, Total: t.Rows,
-		Loaded:  t.Loaded.UTC().Format("2006-01-02 15:04:05Z"),
 		Choices: t.choices(q.Where), Columns: make([]columnHead, len(t.Columns)), Data: make([][]cell, len(ans.Data)),
 	}
-	p.Charts = t.charts(p.Choices, q.Where)
+	p.Loaded, p.Charts = loaded, t.charts(p.Choices, q.Where)
 	if err := s.loader.problem(key); err != nil {
 		p.Problem = err.Error()
 	}
@@ -265,6 +280,7 @@ func (s *Server) render(w http.ResponseWriter, name string, data any) {
 
 const (
 	pageRows    = 50
+	demoRows    = 5 // leaves room for the cards below the table
 	maxPageRows = 1000
 	maxFilters  = 256 // per query
 )

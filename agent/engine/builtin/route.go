@@ -2,6 +2,7 @@ package builtin
 
 import (
 	"cmp"
+	"encoding/json"
 	"maps"
 	"net/http"
 	"slices"
@@ -18,16 +19,17 @@ type route struct {
 	Requests          int64
 	Path              string // of the page
 	Selection         string // the session's selections in the page's document, in words
-	Demo              *Demo  // nil outside usher demo
+	Selections        Selections
+	Demo              *Demo // nil outside usher demo
 	Crowd             crowdState
 	Guide             guide
 }
 
 func (s *Server) routeOf(r *http.Request, ss *session, key string) route {
-	h := r.Header
+	h, selected := r.Header, ss.selected(key)
 	out := route{
 		history: ss.note(h), Door: h.Get("X-Usher-Door"), DoorSession: h.Get("X-Usher-Session"), User: h.Get("X-Forwarded-User"),
-		Engine: s.o.Name, Node: s.o.Node(), Session: ss.short(), Path: r.URL.EscapedPath(), Selection: ss.selected(key).words(),
+		Engine: s.o.Name, Node: s.o.Node(), Session: ss.short(), Path: r.URL.EscapedPath(), Selection: selected.words(), Selections: selected,
 	}
 	if r.URL.Query().Has("part") { // The page's script has asked, not the user.
 		out.Requests = ss.requestCount()
@@ -51,6 +53,12 @@ func (s Selections) words() string {
 		parts = append(parts, column+" "+strings.Join(s[column], " or "))
 	}
 	return strings.Join(parts, ", ")
+}
+
+// JSON encodes the selections for the page's script.
+func (s Selections) JSON() (string, error) {
+	b, err := json.Marshal(s)
+	return string(b), err
 }
 
 // OtherDoors returns the live nodes other than the one whose door the request came through.

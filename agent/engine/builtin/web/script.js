@@ -12,6 +12,37 @@
   const received = {};
   /** The ID of the step that the visitor has opened out of turn, or "". */
   let chosenStep = "";
+  /** Whether something was selected when the connection broke. The engine's next message shows whether that has survived. */
+  let hadSelections = false;
+  const status = document.getElementById("state");
+  const refusal = document.getElementById("refusal");
+  /** Whether the page has removed its data, because the user may no longer see it. */
+  let isDenied = false;
+
+  /**
+   * Shows why the door or the engine has refused a request.
+   * @param {Response} response
+   * @param {string} body
+   */
+  const showRefusal = (response, body) => {
+    const problem = response.headers.get("Content-Type")?.includes("json") ? JSON.parse(body) : {};
+    refusal.firstChild.textContent = problem.detail || problem.title || "The request was refused.";
+    refusal.hidden = false;
+
+    isDenied = [401, 403].includes(response.status) || response.type === "opaqueredirect"; // a redirect leads to a sign-in
+    if (!isDenied) return;
+    document.querySelector(".columns").remove();
+    document.getElementById("story").remove();
+    socket.close();
+  };
+
+  /** @param {Record<string, string[]> | null} selections */
+  const showSelections = (selections) => {
+    for (const s of form.querySelectorAll("select")) {
+      const chosen = selections?.[s.dataset.column];
+      s.value = chosen?.length ? s.dataset.column + ":" + chosen[0] : "";
+    }
+  };
 
   /**
    * Fetches a part of the page, and replaces the elements that have changed.
@@ -19,20 +50,25 @@
    */
   const refresh = async (part) => {
     const number = ++asked[part];
-    const parsed = document.createElement("template");
-    try {
-      const response = await fetch(path + "?part=" + part);
-      if (!response.ok || response.redirected) return;
-      parsed.innerHTML = await response.text();
-    } catch {
+    const address = path + "?part=" + part + location.search.replace("?", "&");
+    const response = await fetch(address, { headers: { Accept: "application/json" }, redirect: "manual" }).catch(() => undefined);
+    if (!response) {
       if (socket.readyState !== WebSocket.OPEN && !document.body.classList.contains("offline")) {
         document.body.classList.add("offline");
         scrollTo(0, 0);
       }
       return;
     }
-    if (number !== asked[part]) return;
+
+    // If the response breaks off, the engine's node may have died. That says nothing about the door.
+    const body = await response.text().catch(() => undefined);
+    if (body === undefined || number !== asked[part] || isDenied) return;
     document.body.classList.remove("offline");
+    if (!response.ok) return showRefusal(response, body);
+    refusal.hidden = true;
+
+    const parsed = document.createElement("template");
+    parsed.innerHTML = body;
     const focused = document.activeElement.dataset.filter;
     for (const next of [...parsed.content.children]) {
       const old = document.getElementById(next.id);
@@ -42,17 +78,20 @@
       old.replaceWith(next);
       if (next.id === "steps" && chosenStep) next.querySelector(`li:not(.done) > #${chosenStep}`)?.setAttribute("open", "");
       if (next.dataset.from !== old.dataset.from) scrollTo(0, 0); // the news of a failover is at the top
+
+      // The document was reloaded, or the selections have changed, possibly in another tab.
+      if (next.id === "loaded" && !inAddress()) showSelections(JSON.parse(next.dataset.selections));
+      if (next.id === "loaded") refresh("data");
     }
     if (focused) document.querySelector(`[data-filter="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
   };
 
   /** @param {{selections: Record<string, string[]>, error?: string}} state */
   const show = (state) => {
-    for (const s of form.querySelectorAll("select")) {
-      const chosen = state.selections[s.dataset.column];
-      s.value = chosen?.length ? s.dataset.column + ":" + chosen[0] : "";
-    }
-    document.getElementById("state").textContent = state.error || "kept in this engine's memory";
+    const isLost = hadSelections && !Object.keys(state.selections).length;
+    hadSelections = false;
+    showSelections(state.selections);
+    status.textContent = state.error || (isLost ? "lost, because your session has ended" : "kept in this engine's memory");
     history.replaceState(null, "", path); // the address no longer holds the selections
     refresh("data");
     refresh("route");
@@ -66,12 +105,15 @@
       wait = 500;
       document.body.classList.add("live");
       if (!location.search) socket.send("{}");
-      else if (!inAddress()) document.getElementById("state").textContent = "kept in this engine's memory";
+      else if (!inAddress()) status.textContent = "kept in this engine's memory";
     };
     socket.onmessage = (m) => show(JSON.parse(m.data));
     socket.onclose = () => {
+      if (isDenied) return;
+      hadSelections ||= !location.search && [...form.querySelectorAll("select")].some((s) => s.value);
+      if (demo === undefined) refresh("route"); // A WebSocket does not say why it was refused. The demo's page asks anyway.
       document.body.classList.remove("live");
-      document.getElementById("state").textContent = "reconnecting";
+      status.textContent = "reconnecting";
       setTimeout(connect, wait);
       wait = Math.min(wait * 2, demo === undefined ? 10000 : 1000);
     };
@@ -101,7 +143,8 @@
   const press = async (button) => {
     const response = await fetch(path + "/" + button.dataset.press, { method: "POST" }).catch(() => undefined);
     if (!response?.ok) button.nextElementSibling.textContent = "That failed: " + (response ? await response.text() : "no response");
-    refresh("route");
+    await refresh("route");
+    if (response?.ok && button.dataset.shows) document.getElementById(button.dataset.shows)?.scrollIntoView({ block: "nearest" });
   };
 
   form.addEventListener("change", (e) => select(e.target.dataset.column, e.target.value));
@@ -116,7 +159,7 @@
   // The demo's page follows the cluster.
   const follow = async () => {
     if (!document.hidden) await refresh("route");
-    setTimeout(follow, 1000);
+    if (!isDenied) setTimeout(follow, 1000);
   };
   if (demo !== undefined) setTimeout(follow, 1000);
 })();

@@ -117,10 +117,10 @@ func (d *demo) grantDocuments(ctx context.Context, c *api.Client) error {
 func demoDescriptions() map[string]api.CatalogueSpec {
 	return map[string]api.CatalogueSpec{
 		"sales":     {Title: "Sales", Text: "20,000 orders by region, product and channel", Category: "Business"},
-		"inventory": {Title: "Inventory", Text: "Stock levels and reorder points for five warehouses", Category: "Business"},
+		"inventory": {Title: "Inventory", Text: "Stock levels and reorder points for four warehouses", Category: "Business"},
 		"flights":   {Title: "Flights", Text: "Departures, delays and passengers", Category: "Travel"},
 		"people":    {Title: "People", Text: "2,000 fictional employees", Category: "Business"},
-		demoFinance: {Title: "Budget", Text: "Planned and actual spending", Category: "Finance"},
+		demoFinance: {Title: "Finance", Text: "Planned and actual spending", Category: "Finance"},
 	}
 }
 

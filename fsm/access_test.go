@@ -183,16 +183,16 @@ func TestAuditRecordsOldAndNewValues(t *testing.T) {
 	it := r.item(&SetSetting{Key: "log.level", Value: "warn"})
 	it.Actor.From = "192.0.2.7"
 	r.apply(it)
-	if got := last(); got.From != "192.0.2.7" || !cmp.Equal(got.Changes, []Change{{"", "", "warn"}}) {
-		t.Errorf("audit row of a new setting = %+v, want the client's address and the value warn", got)
+	if got := last(); got.From != "192.0.2.7" || !cmp.Equal(got.Changes, []Change{{"", "info", "warn"}}) {
+		t.Errorf("audit row of a new setting = %+v, want the client's address and info to warn", got)
 	}
 	r.must(&SetSetting{Key: "log.level", Value: "error"})
 	if got := last().Changes; !cmp.Equal(got, []Change{{"", "warn", "error"}}) {
 		t.Errorf("audit changes of a changed setting = %+v, want warn to error", got)
 	}
 	r.must(&UnsetSetting{Key: "log.level"})
-	if got := last().Changes; !cmp.Equal(got, []Change{{"", "error", ""}}) {
-		t.Errorf("audit changes of an unset setting = %+v, want error to nothing", got)
+	if got := last().Changes; !cmp.Equal(got, []Change{{"", "error", "info"}}) {
+		t.Errorf("audit changes of an unset setting = %+v, want error to info", got)
 	}
 	r.must(&UpdateNode{ID: nodeID(1), Weight: ptr(50), Tags: ptr([]string{"b", "a"})})
 	if got := last().Changes; !cmp.Equal(got, []Change{{"weight", "100", "50"}, {"tags", "", "a,b"}}) {

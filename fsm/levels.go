@@ -88,6 +88,7 @@ const (
 	LevelCauses  = 16 // alerts and silences record the causes of their warnings
 	LevelLeavers = 16 // rights end with their user, app or console sign-in; users can be disabled; closing a session is audited
 
+	levelAuditDefaults = 16 // the audit log shows a setting's default before its first change, and after a reset
 	LevelInterruptions = 16 // direct programs and apps wait for a node that has their unpublished work
 	LevelReadOnlyApps  = 16 // a deployment makes the folder of an app without the key data read-only
 	LevelEscapes       = 16 // every writable library escapes the names that it cannot have

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"github.com/hashicorp/go-memdb"
 
 	"github.com/ushercluster/usher/fsm/unicode15"
@@ -91,6 +92,13 @@ func (t *tx) recordChange(table string, row any, gone bool) {
 	was, _ := raw.(auditedRow)
 	if gone {
 		is = nil
+	}
+
+	// A setting without a row has its default.
+	if s, ok := row.(*Setting); ok && levelIn(t.txn) >= levelAuditDefaults {
+		spec, _ := t.settings().find(s.Key)
+		var unset auditedRow = &Setting{Key: s.Key, Value: spec.Default}
+		was, is = cmp.Or(was, unset), cmp.Or(is, unset)
 	}
 	t.addChanges(was, is)
 }

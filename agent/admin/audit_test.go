@@ -76,6 +76,24 @@ func testAuditFiltersByActorActionTargetAndTime(t *testing.T) {
 			t.Errorf("Audit(%s) = %d rows, %v; want %d", name, len(l.Items), err, tt.want)
 		}
 	}
+
+	// An operator may not list tokens, but sees and finds their names.
+	me, err := c.Whoami(t.Context())
+	testkit.OK(t, err)
+	_, err = c.SetSetting(t.Context(), "session.idle_timeout", "25m")
+	testkit.OK(t, err)
+	_, err = c.UnsetSetting(t.Context(), "session.idle_timeout")
+	testkit.OK(t, err)
+	l, err := r.client(n1, r.tok.Operator).Audit(t.Context(), api.AuditFilter{Actor: me.Name, Target: "session.idle_timeout"})
+	testkit.OK(t, err)
+	var rows []string
+	for _, a := range l.Items {
+		rows = append(rows, fmt.Sprint(a.ActorName, a.Changes))
+	}
+	if got, want := strings.Join(rows, ", "), me.Name+"[{ 25m 30m}], "+me.Name+"[{ 30m 25m}]"; got != want {
+		t.Errorf("the changes by %s are %q, want %q", me.Name, got, want)
+	}
+
 	got := r.admin(request{method: "GET", path: "/v1/audit?since=yesterday"})
 	if p := got.problem(t); p.Status != 400 || !strings.Contains(p.Next, "2h") {
 		t.Errorf("GET /v1/audit?since=yesterday = %+v, want 400 with an example such as 2h", p)

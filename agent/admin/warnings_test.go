@@ -178,6 +178,12 @@ func testSilenceHidesAWarningUntilItEnds(t *testing.T) {
 			t.Errorf("silencing %s in advance returned %+v, %v; want a silence", id, w, err)
 		}
 	}
+	for _, want := range []int{3, 0} {
+		if s, err := c.Status(t.Context()); err != nil || len(s.IdleSilences) != want {
+			t.Errorf("the status has the idle silences %+v (%v), want %d", s.IdleSilences, err, want)
+		}
+		r.tr.Advance(2 * time.Hour)
+	}
 	for _, in := range []api.SilenceWarning{
 		{ID: "node_failed/typo", For: hour}, {ID: "node-failed", For: hour}, {ID: "notice/" + name, For: hour}, {ID: "tasks_held"},
 		{ID: "nothing"}, {ID: id, End: true}, {ID: id, For: -1}, {ID: id, For: api.Duration(fsm.MaxSilence + time.Hour)},

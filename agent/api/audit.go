@@ -25,6 +25,8 @@ type Audit struct {
 	Changes  []AuditChange `json:"changes,omitempty"`
 	Result   string        `json:"result"`         // done or refused
 	Code     string        `json:"code,omitempty"` // why it was refused
+
+	ActorName string `json:"actor_name,omitempty"` // the name of the actor's token, while the cluster stores that token
 }
 
 // Values of Audit.Result.

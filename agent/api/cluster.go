@@ -135,6 +135,9 @@ type Status struct {
 	NodesByCPU []int `json:"nodes_by_cpu,omitempty"`
 	// Sites is absent if no node has a site tag.
 	Sites []Site `json:"sites,omitempty"`
+
+	// IdleSilences lists the silences that are in force although their warnings do not exist now. Each has only ID, Text and Silenced.
+	IdleSilences []Warning `json:"idle_silences,omitempty"`
 }
 
 // ManyNodes is the cluster size from which nodes are summarized, because there are too many to inspect individually.

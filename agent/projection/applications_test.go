@@ -224,9 +224,10 @@ func TestOptionalDoorFeaturesAreOffByDefault(t *testing.T) {
 func TestApplicationErrorsNameTheCause(t *testing.T) {
 	for want, a := range map[string]fsm.Application{
 		"only the host name, such as wiki.example": {Hosts: []string{"https://wiki.example/"}},
+		"such as z.localhost\n":                    {Hosts: []string{"http://z.localhost:27000/a"}},
 		"a key of each node's usher.yaml":          {Settings: []fsm.Pair{{Key: "door.tls", Value: "cluster"}}},
 	} {
-		if err := ValidateApplicationIn(viewWith(t), &a); err == nil || !strings.Contains(err.Error(), want) {
+		if err := ValidateApplicationIn(viewWith(t), &a); err == nil || !strings.Contains(err.Error()+"\n", want) {
 			t.Errorf("ValidateApplicationIn(%+v) = %v, want an error with %q", a, err, want)
 		}
 	}

@@ -438,9 +438,9 @@ func (p *Projection) ValidateApplication(a *fsm.Application) error {
 func ValidateApplicationIn(v fsm.View, a *fsm.Application) error {
 	for _, host := range a.Hosts {
 		if _, name, isURL := strings.Cut(host, "://"); isURL {
-			return &fsm.Error{
-				Code: fsm.CodeInvalid, Message: fmt.Sprintf("%.80q is a URL; specify only the host name, such as %.80s", host, strings.TrimSuffix(name, "/")),
-			}
+			name = name[:strings.IndexAny(name+"/", ":/?#")] // A port would be refused too.
+			message := fmt.Sprintf("%.80q is a URL; specify only the host name, such as %.80s", host, name)
+			return &fsm.Error{Code: fsm.CodeInvalid, Message: message}
 		}
 	}
 	if err := checkNotAtConsole(v, a); err != nil {

@@ -239,8 +239,8 @@ func tokenLifetime(ttl api.Duration, never bool) (time.Duration, error) {
 // but its secret is not stored and cannot be shown again.
 func secretShownBefore(r fsm.Result) *api.Problem {
 	return rest.NewProblem(http.StatusConflict, api.CodeConflict,
-		fmt.Sprintf("the same Idempotency-Key has already created a token at revision %d, and its secret was shown then", r.Revision),
-		"if the secret is lost, revoke that token and create another with a new key")
+		fmt.Sprintf("this request was sent before: it has already created a token at revision %d, and its secret was shown then", r.Revision),
+		"if the secret is lost, revoke that token and create another with a new request")
 }
 
 func revokeToken(c *rest.Call, _ api.Nothing) (api.Token, error) {

@@ -24,7 +24,7 @@ import (
 func (h *handlers) auditRoutes() []rest.Route {
 	filters := func(r *rest.Route) {
 		rest.WithQuery("action", "only this action, such as setting.set")(r)
-		rest.WithQuery("actor", "only this actor, such as token:ID")(r)
+		rest.WithQuery("actor", "only this actor, such as token:ID, or the name of a token or user")(r)
 		rest.WithQuery("target", "only changes to this key, name or ID")(r)
 		rest.WithQuery("since", "only rows after this time (RFC 3339, or a duration before now such as 2h)")(r)
 	}
@@ -56,8 +56,8 @@ func listAudit(c *rest.Call) (api.List[api.Audit], error) {
 	return auditPage(c, test)
 }
 
-// parseAuditFilter parses the filter in the query. Building the matcher requires the state, because callers specify nodes by name
-// and audit rows store their IDs.
+// parseAuditFilter parses the filter in the query. Building the matcher requires the state, because callers specify nodes and tokens by
+// name, and audit rows store their IDs.
 func parseAuditFilter(c *rest.Call) (func(fsm.View) auditMatcher, error) {
 	action, actor, target := c.Param("action"), c.Param("actor"), c.Param("target")
 	since, err := c.SinceParam()
@@ -70,8 +70,18 @@ func parseAuditFilter(c *rest.Call) (func(fsm.View) auditMatcher, error) {
 		if target != "" {
 			targets = append(targets, nodeIDsByName(v, target)...)
 		}
+		actors := []string{actor, "token:" + actor, "user:" + actor, "local:" + actor}
+		for _, t := range v.Tokens() {
+			if t.Name == strings.TrimPrefix(actor, "token:") {
+				actors = append(actors, "token:"+t.ID)
+			}
+			if t.Name == target {
+				targets = append(targets, t.ID)
+			}
+		}
+
 		return func(a *fsm.Audit) bool {
-			return (action == "" || a.Action == action) && (actor == "" || a.Actor == actor) && a.At >= from &&
+			return (action == "" || a.Action == action) && (actor == "" || slices.Contains(actors, a.Actor)) && a.At >= from &&
 				(target == "" || slices.Contains(targets, a.Target))
 		}
 	}, nil
@@ -144,6 +154,9 @@ func auditOf(v fsm.View, a *fsm.Audit) api.Audit {
 	}
 	if id := peer.ID(a.Target); id.Valid() {
 		out.Name = rest.RefOf(v, id).Name
+	}
+	if t := v.Token(strings.TrimPrefix(a.Actor, "token:")); t != nil {
+		out.ActorName = t.Name
 	}
 	for _, ch := range a.Changes {
 		out.Changes = append(out.Changes, api.AuditChange(ch))

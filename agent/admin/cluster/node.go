@@ -90,6 +90,9 @@ func (h *handlers) listNodes(c *rest.Call, v fsm.View, q rest.FindRequest) (api.
 // stateAway is the list state of an unreachable node. It applies in addition to the state that an operator has set.
 const stateAway = "away"
 
+// stateUp is the prefix of the list states that contain only reachable nodes, such as up-active.
+const stateUp = "up-"
+
 // nodeFilter returns the filter for the parameters status, role and tag, or nil if they are empty.
 func nodeFilter(status, role, tags string) (func(api.Node) bool, error) {
 	if status == api.StatusStopped {
@@ -121,11 +124,16 @@ func nodeFinder() rest.Finder[api.Node] {
 			return strings.Join(append([]string{n.Name, string(n.ID), n.ClusterAddr, n.Door, n.PublicName, n.Version, n.StateReason},
 				n.Tags...), "\n")
 		},
-		Known: []string{string(peer.StateActive), string(peer.StateDraining), string(peer.StateStandby), stateAway},
+		Known: []string{
+			string(peer.StateActive), string(peer.StateDraining), string(peer.StateStandby), stateAway,
+			stateUp + string(peer.StateActive), stateUp + string(peer.StateDraining), stateUp + string(peer.StateStandby),
+		},
 		States: func(n api.Node, in func(string)) {
 			in(string(n.State))
 			if n.Status != peer.StatusAlive && n.Status != peer.StatusSuspect {
 				in(stateAway)
+			} else {
+				in(stateUp + string(n.State))
 			}
 		},
 		Columns: map[string]func(api.Node) string{

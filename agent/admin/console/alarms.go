@@ -105,14 +105,15 @@ func alarms(v *request) (*pageModel, error) {
 	for _, w := range all.Items {
 		switch {
 		case w.Silenced != nil:
-			p.Silent = append(p.Silent, alarm{
-				Warning: w, Line: v.alarm(w).Line,
-				Buttons: v.buttons(button{Name: v.T("Unsilence"), Href: at("alarms", w.ID, "show"), Needs: "operator", Class: "quiet"}),
-			})
+			p.Silent = append(p.Silent, v.silenced(w, v.alarm(w).Line))
 		case w.Acknowledged != nil:
 			p.Seen = append(p.Seen, v.alarm(w))
 		}
 	}
+	for _, w := range v.Cluster.IdleSilences {
+		p.Silent = append(p.Silent, v.silenced(w, v.T("%s is not active now, and stays hidden if it occurs.", w.ID)))
+	}
+
 	s := &pageModel{
 		Title: v.T("No problems"), Parts: []string{"alarms", "silent-alarms", "seen-alarms"}, Data: p,
 		Buttons: v.buttons(
@@ -128,6 +129,11 @@ func alarms(v *request) (*pageModel, error) {
 		*list = (*list)[:min(len(*list), p.Finder.Shown)]
 	}
 	return s, nil
+}
+
+func (v *request) silenced(w api.Warning, line string) alarm {
+	end := button{Name: v.T("Unsilence"), Href: at("alarms", w.ID, "show"), Needs: "operator", Class: "quiet"}
+	return alarm{Warning: w, Line: line, Buttons: v.buttons(end)}
 }
 
 func acknowledgeDialog(v *request) (*dialog, error) {

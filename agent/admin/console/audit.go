@@ -6,8 +6,10 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
 	"github.com/ushercluster/usher/agent/door/ending"
 )
 
@@ -20,9 +22,10 @@ type auditPage struct {
 }
 
 func audit(v *request) (*pageModel, error) {
+	since, problem := v.since()
 	p := &auditPage{
 		request: v, Filter: api.AuditFilter{
-			Action: v.Query("action"), Actor: v.Query("actor"), Target: v.Query("target"), Since: v.Query("since"),
+			Action: v.Query("action"), Actor: v.actorOf(v.Query("actor")), Target: v.Query("target"), Since: since,
 		},
 	}
 	l, err := v.api.Audit(v.ctx(), p.Filter, api.Page(pageSize, v.Query("before")))
@@ -33,14 +36,48 @@ func audit(v *request) (*pageModel, error) {
 	if l.Next != "" {
 		p.More = v.With("before", l.Next)
 	}
+
+	lead := v.T("Changes requested by users and API clients. Requests that lacked the required role appear only in the node's log.")
 	return &pageModel{
-		Title: v.T("Audit log"), Lead: v.T("Changes requested by users and API clients, including those that were denied."),
+		Title: v.T("Audit log"), Lead: cmp.Or(problem, lead),
 		Parts: []string{"audit-filter", "audit"}, Data: p,
 		Buttons: v.buttons(
 			v.signInLogButton(), button{Name: v.T("Verify"), Href: at("compare-audits"), Needs: "operator"},
 			button{Name: v.T("Download"), Href: "/v1/audit/export", Page: true, File: v.fileName("audit", ".jsonl")},
 		),
 	}, nil
+}
+
+// since returns the page's filter "since" for the API. A date is read in the page's time zone. An invalid value is ignored, so that the
+// form stays on the page, and problem says so.
+func (v *request) since() (since, problem string) {
+	text := strings.TrimSpace(v.Query("since"))
+	if local, _, err := yamlfile.ParseTime(text, v.Location); err == nil {
+		return local.Format(time.RFC3339Nano), ""
+	}
+	if _, err := api.ParseSince(text, v.Now); err != nil {
+		return "", v.T("%q is not a valid time, so it is ignored. Enter a date such as 2030-01-31, or a duration such as 24h.", text)
+	}
+	return text, ""
+}
+
+// actorOf converts an actor as Who shows it to the API's form.
+func (v *request) actorOf(shown string) string {
+	shown = strings.TrimSpace(shown)
+	for _, kind := range []string{"token", "user", "node"} {
+		if name, ok := strings.CutPrefix(shown, v.word(kind)+" "); ok {
+			return kind + ":" + name
+		}
+	}
+	return shown
+}
+
+// Actor is like Who for an audit entry, which names its token even to callers who may not view tokens.
+func (v *request) Actor(a api.Audit) string {
+	if a.ActorName != "" {
+		return v.word("token") + " " + a.ActorName
+	}
+	return v.Who(a.Actor)
 }
 
 // auditText is an audit entry formatted for display.
@@ -170,9 +207,10 @@ type accessesPage struct {
 }
 
 func accesses(v *request) (*pageModel, error) {
+	since, problem := v.since()
 	p := &accessesPage{
 		request: v, Filter: api.AccessFilter{
-			Kind: v.Query("kind"), User: v.Query("user"), Document: v.Query("document"), Since: v.Query("since"),
+			Kind: v.Query("kind"), User: v.Query("user"), Document: v.Query("document"), Since: since,
 		},
 	}
 	l, err := v.api.Accesses(v.ctx(), p.Filter, api.Page(pageSize, v.Query("before")), api.Soon())
@@ -187,9 +225,10 @@ func accesses(v *request) (*pageModel, error) {
 	if l.Next != "" && !l.Gathering {
 		p.More = v.With("before", l.Next)
 	}
+
+	lead := v.T("Sign-ins, opened documents, denied requests and disconnections at all doors, newest first.")
 	return &pageModel{
-		Title: v.T("Sign-in log"), Lead: v.T("Sign-ins, opened documents, denied requests and disconnections at all doors, newest first."),
-		Up:     &link{v.T("Audit log"), at("audit")},
+		Title: v.T("Sign-in log"), Lead: cmp.Or(problem, lead), Up: &link{v.T("Audit log"), at("audit")},
 		Static: !l.Gathering && !l.Renewing, Parts: []string{"accesses"}, Data: p,
 	}, nil
 }

@@ -120,7 +120,7 @@ var views = []struct {
 	{"home-many", "GET", "/console/", "", manyNodes, 200},
 	{"nodes", "GET", "/console/nodes", "", testCluster, 200},
 	{"nodes-sites", "GET", "/console/nodes", "", withSites, 200},
-	{"nodes-searched", "GET", "/console/nodes?search=bi&sort=-cpu&state=active", "", viewer, 200},
+	{"nodes-searched", "GET", "/console/nodes?search=bi&sort=-cpu&state=up-active", "", viewer, 200},
 	{"nodes-no-majority", "GET", "/console/nodes", "", noQuorum, 200},
 	{"node", "GET", "/console/nodes/bi2", "", testCluster, 200},
 	{"node-away", "GET", "/console/nodes/bi2", "", noQuorum, 200},

@@ -210,6 +210,10 @@ func (v *request) showDialogError(w http.ResponseWriter, ch change, form url.Val
 			// The API's advice is to read the object again, which refill has just done.
 			q.Problem = &api.Problem{Detail: v.T("Another user has changed this in the meantime. Review the form and submit it again.")}
 		}
+		isNew := form.Has("name") && !form.Has("etag")
+		if isNew && p.Code == api.CodePrecondition {
+			p.Next = v.T("Choose another name.")
+		}
 		if p.MaybeDone {
 			q.Key = form.Get("key")
 		}

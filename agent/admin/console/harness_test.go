@@ -258,7 +258,7 @@ func testCluster() fakeAPI {
 		},
 		"GET /v1/warnings": api.List[api.Warning]{Items: alarms},
 		"GET /v1/nodes": api.List[api.Node]{
-			Items: nodes, Totals: &api.Totals{Rows: 5, All: 5, States: map[string]int{"active": 3, "draining": 1, "standby": 1}},
+			Items: nodes, Totals: &api.Totals{Rows: 5, All: 5, States: map[string]int{"up-active": 3, "up-draining": 1, "up-standby": 1}},
 		},
 		"GET /v1/sessions": api.List[api.Session]{
 			Items: sessions, Totals: &api.Totals{Rows: 431, All: 431, States: map[string]int{"bi2": 131, "bi3": 300}}, Next: "x",

@@ -56,6 +56,11 @@ func license(v *request) (*pageModel, error) {
 	}, nil
 }
 
+// CanAssign reports whether the license has seats that can be assigned to a user.
+func (p *licensePage) CanAssign() bool {
+	return slices.ContainsFunc(p.License.Seats, func(s api.SeatUse) bool { return s.Owned > 0 && (s.Kind == "named" || s.Kind == "document") })
+}
+
 // paceDays is the number of past days on which the seat forecast is based.
 const paceDays = 30
 

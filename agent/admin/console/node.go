@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/http"
@@ -105,7 +106,7 @@ func (p *nodePage) lead() string {
 		out = append(out, p.T("New connections may still reach its door."))
 	}
 	if n.StateReason != "" {
-		out = append(out, p.T("Reason: %s.", strings.TrimSuffix(n.StateReason, ".")))
+		out = append(out, p.T("Reason: %s.", n.StateReason))
 	}
 	return strings.Join(out, " ")
 }
@@ -417,9 +418,10 @@ type logPage struct {
 
 func nodeLog(v *request) (*pageModel, error) {
 	name := v.r.PathValue("node")
+	since, problem := v.since()
 	l, err := v.api.NodeLog(v.ctx(), name, api.LogFilter{
 		Engines: v.Query("engines") != "",
-		Level:   v.Query("level"), Search: v.Query("search"), Since: v.Query("since"), Lines: v.rowsWanted() + 1,
+		Level:   v.Query("level"), Search: v.Query("search"), Since: since, Lines: v.rowsWanted() + 1,
 	})
 	if err != nil {
 		return nil, err
@@ -429,9 +431,10 @@ func nodeLog(v *request) (*pageModel, error) {
 	if len(l.Lines) > v.rowsWanted() {
 		p.Log.Lines, p.Cut, p.More = l.Lines[:v.rowsWanted()], true, v.moreRows()
 	}
+
+	lead := v.T("Newest entries first, with secrets redacted. Each view is recorded in the audit log.")
 	return &pageModel{
-		Title: v.T("Log of %s", name), Lead: v.T("Newest entries first, with secrets redacted. Each view is recorded in the audit log."),
-		Up:     &link{name, at("nodes", name)},
+		Title: v.T("Log of %s", name), Lead: cmp.Or(problem, lead), Up: &link{name, at("nodes", name)},
 		Static: true, Parts: []string{"log"}, Data: p,
 	}, nil
 }

@@ -22,9 +22,9 @@ func nodes(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.state("active", v.T("Active"), false)
-	f.state("draining", v.T("Draining"), false)
-	f.state("standby", v.T("Standby"), false)
+	f.state("up-active", v.T("Active"), false)
+	f.state("up-draining", v.T("Draining"), false)
+	f.state("up-standby", v.T("Standby"), false)
 	f.state("away", v.T("Down"), true)
 	s := &pageModel{
 		Title: v.T("Nodes"), Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin", Class: "main"}),
@@ -146,7 +146,9 @@ func drainDialog(v *request) (*dialog, error) {
 		q.Text = []string{v.T("New sessions will go to other nodes.")}
 	}
 	if s := n.OwnSessions(); s > 0 {
-		q.Text = append(q.Text, v.Count(s, "The open session continues until it ends.", "The %s open sessions continue until they end."))
+		q.Text = append(q.Text, v.Count(s,
+			"The open session continues, unless you choose below to move it.",
+			"The %s open sessions continue, unless you choose below to move them."))
 	}
 	if len(n.Runs) > 0 {
 		q.Text = append(q.Text, v.T("These task runs continue until they finish: %s.", v.Some(n.Runs)))

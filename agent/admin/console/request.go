@@ -179,7 +179,7 @@ func sentence(text string) string {
 	if word, _, _ := strings.Cut(text, " "); !strings.Contains(strings.TrimRight(word, "."), ".") {
 		text = capital(text)
 	}
-	if text == "" || strings.HasSuffix(text, ".") {
+	if text == "" || locale.EndsSentence(text) {
 		return text
 	}
 	return text + "."

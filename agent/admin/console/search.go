@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -183,6 +184,14 @@ func (f *finder) TimeColumn(key, name string) column {
 // Text returns the current search text.
 func (f *finder) Text() string { return f.v.Query("search") }
 
+// None returns the text for a list without rows. empty is the text for one that nothing narrows.
+func (f *finder) None(empty string) string {
+	if f.Text()+f.v.Query("state") != "" {
+		return f.v.T("No matching entries.")
+	}
+	return empty
+}
+
 // Kept returns the query parameters that a new search preserves.
 func (f *finder) Kept() map[string]string {
 	out := map[string]string{}
@@ -232,16 +241,16 @@ func findAll(v *request) (*pageModel, error) {
 		}
 		err = cmp.Or(err, more)
 	}
-	add(searchList(v, text, v.api.Nodes, table{Title: v.T("Nodes"), Of: v.T("Node")}, func(n api.Node) row {
+	add(searchList(v, "nodes", v.api.Nodes, table{Title: v.T("Nodes"), Of: v.T("Node")}, func(n api.Node) row {
 		return row{Name: n.Name, Href: at("nodes", n.Name)}
 	}))
-	add(searchList(v, text, v.api.Tasks, table{Title: v.T("Tasks"), Of: v.T("Task")}, func(t api.Task) row {
+	add(searchList(v, "tasks", v.api.Tasks, table{Title: v.T("Tasks"), Of: v.T("Task")}, func(t api.Task) row {
 		return row{Name: t.Name, Href: at("tasks", t.Name), More: v.Does(t)}
 	}))
-	add(searchList(v, text, v.api.Documents, table{Title: v.T("Documents"), Of: v.T("Document")}, func(d api.Document) row {
+	add(searchList(v, "documents", v.api.Documents, table{Title: v.T("Documents"), Of: v.T("Document")}, func(d api.Document) row {
 		return row{Name: d.Key, Href: at("documents", d.Key)}
 	}))
-	add(searchList(v, text, v.api.Settings, table{Title: v.T("Settings"), Of: v.T("Setting")}, func(s api.Setting) row {
+	add(searchList(v, "settings", v.api.Settings, table{Title: v.T("Settings"), Of: v.T("Setting")}, func(s api.Setting) row {
 		return row{Name: s.Key, Href: settingAt(s.Key), More: s.Help}
 	}))
 	sessions := func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
@@ -249,7 +258,7 @@ func findAll(v *request) (*pageModel, error) {
 		missing, asking = names(l.Missing), l.Gathering
 		return l, err
 	}
-	add(searchList(v, text, sessions, table{Title: v.T("Sessions"), Of: v.T("User")}, func(s api.Session) row {
+	add(searchList(v, "sessions", sessions, table{Title: v.T("Sessions"), Of: v.T("User")}, func(s api.Session) row {
 		return row{Name: v.UserOf(s), Href: at("sessions") + "?open=" + s.ID, More: v.T("on %s", s.Node.Name)}
 	}))
 	switch {
@@ -266,14 +275,19 @@ func findAll(v *request) (*pageModel, error) {
 	return v.tables(s, out...), err
 }
 
-// searchList searches one list and returns the first few matches as a table.
+// searchList searches one list and returns the first few matches as a table. If there are more, it links to the list's own page.
 func searchList[T any](
-	v *request, text string, list func(context.Context, ...api.Option) (api.List[T], error), t table, make func(T) row,
+	v *request, page string, list func(context.Context, ...api.Option) (api.List[T], error), t table, make func(T) row,
 ) (table, error) {
 	const few = 8
+	text := v.Query("search")
 	l, err := list(v.ctx(), api.Search(text), api.Page(few, ""))
 	for _, item := range l.Items {
 		t.Rows = append(t.Rows, make(item))
+	}
+
+	if l.Next != "" {
+		t.Buttons = []button{{Name: v.T("Show all results"), Href: at(page) + "?search=" + url.QueryEscape(text), Page: true}}
 	}
 	return t, err
 }

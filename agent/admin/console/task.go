@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -18,6 +19,7 @@ type taskPage struct {
 	Last    *api.Occurrence // the displayed run, including its attempts
 	Output  *api.Output
 	History []api.Occurrence
+	Deleted bool // only the history is left
 }
 
 // Limits on the content of a task's page.
@@ -28,12 +30,15 @@ const (
 )
 
 func task(v *request) (*pageModel, error) {
-	t, err := v.api.Task(v.ctx(), v.r.PathValue("task"), api.NextTimes(taskTimes), api.LastRuns(api.MaxRuns))
-	if err != nil {
+	name := v.r.PathValue("task")
+	t, err := v.api.Task(v.ctx(), name, api.NextTimes(taskTimes), api.LastRuns(api.MaxRuns))
+	p := &taskPage{request: v, Task: t, Deleted: hasStatus(err, http.StatusNotFound)}
+	if err != nil && !p.Deleted {
 		return nil, err
 	}
-	p := &taskPage{request: v, Task: t}
-	history, err := v.api.TaskOccurrences(v.ctx(), t.Name, api.Page(taskHistory, ""))
+
+	// This fails for a task that has never existed.
+	history, err := v.api.TaskOccurrences(v.ctx(), name, api.Page(taskHistory, ""))
 	if err != nil {
 		return nil, err
 	}
@@ -41,10 +46,15 @@ func task(v *request) (*pageModel, error) {
 	if err := p.loadRun(); err != nil {
 		return nil, err
 	}
-	return &pageModel{
-		Title: t.Name, Lead: p.lead(), Up: &link{v.T("Tasks"), at("tasks")}, Buttons: p.buttons(p.all()...),
+
+	m := &pageModel{
+		Title: cmp.Or(t.Name, name), Lead: v.T("This task was deleted. Only its run history is left."), Up: &link{v.T("Tasks"), at("tasks")},
 		Parts: []string{"task-causes", "task-run", "task"}, Data: p,
-	}, nil
+	}
+	if !p.Deleted {
+		m.Lead, m.Buttons = p.lead(), p.buttons(p.all()...)
+	}
+	return m, nil
 }
 
 // latest returns the task's most relevant run: one in progress, or else the latest one that was not skipped.
@@ -85,7 +95,8 @@ func (p *taskPage) loadRun() error {
 		return nil //nolint:nilerr // the node is unreachable or has discarded the output; the rest of the page is still useful
 	}
 	if cut := len(out.Text) - taskOutput; cut > 0 {
-		out.Text = out.Text[cut:]
+		cut += strings.IndexByte(out.Text[cut:len(out.Text)-1], '\n') + 1 // Begin with a whole line, unless there is only one.
+		out.Text, out.From = out.Text[cut:], out.From+int64(cut)
 	}
 	p.Output = &out
 	return nil

@@ -253,7 +253,7 @@ func (v *request) previewTask(t api.TaskSpec, form url.Values, saving bool) (*pa
 	return v.dialogModel(q), nil
 }
 
-// times formats a list of run times.
+// times formats a list of run times, and names their time zone, which may differ from the task's.
 func (v *request) times(all []time.Time) string {
 	if len(all) == 0 {
 		return v.T("no scheduled runs")
@@ -262,7 +262,7 @@ func (v *request) times(all []time.Time) string {
 	for i, t := range all {
 		out[i] = v.When(t)
 	}
-	return strings.Join(out, ", ")
+	return strings.Join(out, ", ") + " (" + v.Zone() + ")"
 }
 
 // fact is one name and value in the Configuration section of a task's page.
@@ -278,6 +278,9 @@ func (p *taskPage) Facts() []fact {
 		}
 	}
 	add(p.T("Action"), p.Does(t))
+	if t.HTTP != nil {
+		add(p.T("HTTP request"), cmp.Or(t.HTTP.Method, "GET")+" "+t.HTTP.URL)
+	}
 	add(p.T("Trigger"), cmp.Or(p.Starts(t.TaskSpec), p.T("manual")))
 	add(p.T("Time zone"), t.Zone)
 	add(p.T("Blackout windows"), strings.Join(t.NotWhile, "; "))
@@ -298,6 +301,9 @@ func (p *taskPage) Facts() []fact {
 	add(p.T("Output files"), strings.Join(t.Writes, ", "))
 	add(p.T("Labels"), strings.Join(t.Labels, ", "))
 	add(p.T("Attempts"), strconv.Itoa(t.Attempts))
+	if t.Timeout != 0 {
+		add(p.T("Timeout per attempt"), t.Timeout.String())
+	}
 	if t.RetryDelay != 0 {
 		add(p.T("Delay between attempts"), t.RetryDelay.String())
 	}

@@ -205,8 +205,11 @@ func runDialog(v *request) (*dialog, error) {
 	if t.Usual > 0 {
 		q.Text = append(q.Text, v.T("It usually takes %s.", v.Took(t.Usual.D())))
 	}
-	if len(t.Starts) > 0 {
-		q.Text = append(q.Text, v.T("If it succeeds, these tasks run next: %s.", v.Some(t.Starts)))
+	next := slices.DeleteFunc(t.Starts, func(name string) bool {
+		return slices.ContainsFunc(t.Chain, func(l api.Link) bool { return l.Task == name && l.Paused })
+	})
+	if len(next) > 0 {
+		q.Text = append(q.Text, v.T("If it succeeds, these tasks run next: %s.", v.Some(next)))
 	}
 	if t.Open > 0 {
 		q.Text = append(q.Text,

@@ -62,7 +62,7 @@ func (v *request) readUploads(w http.ResponseWriter) (url.Values, error) {
 			if err != nil {
 				return form, err
 			}
-			form.Add("file", part.FileName())
+			form.Add("file", strings.ReplaceAll(part.FileName(), "%22", `"`)) // Browsers escape quotes in this way.
 			form.Add("content", sent.Content)
 			form.Add("size", strconv.FormatInt(sent.Size, 10))
 		case part.FormName() == "folder" || part.FormName() == "key":

@@ -18,7 +18,7 @@ func (h *Service) status(c *rest.Call) (api.Status, error) {
 	s := h.State(v)
 	out := statusOf(s)
 	out.Alarms, out.NodesByCPU = warnings(c, s), nodesByCPU(s.Nodes())
-	out.Sites = Sites(s.Nodes())
+	out.Sites, out.IdleSilences = Sites(s.Nodes()), idleSilences(s, out.Alarms)
 	for _, w := range out.Alarms {
 		if w.Acknowledged == nil && w.Silenced == nil {
 			out.Warnings = append(out.Warnings, w.String())

@@ -562,9 +562,23 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 	if after, ok := h.warningIn(c, c.View, in.ID); ok {
 		return after, nil
 	}
-	out := api.Warning{ID: in.ID, Text: in.ID + ", which this node does not see now"}
-	out.Silenced = silenceOf(c.View.Silence(in.ID, fsm.StampOf(c.Now())))
-	return out, nil
+	return absentWarning(in.ID, c.View.Silence(in.ID, fsm.StampOf(c.Now()))), nil
+}
+
+// absentWarning stands for a warning that does not exist now. silence may be nil.
+func absentWarning(id string, silence *fsm.Silence) api.Warning {
+	return api.Warning{ID: id, Text: id + ", which this node does not see now", Silenced: silenceOf(silence)}
+}
+
+// idleSilences returns the silences that belong to none of the present warnings, but would hide a future one.
+func idleSilences(s State, present []api.Warning) (out []api.Warning) {
+	for _, row := range s.View.Silences() {
+		isInForce := s.View.Silence(row.Warning, s.Now) != nil
+		if isInForce && !slices.ContainsFunc(present, func(w api.Warning) bool { return w.ID == row.Warning }) {
+			out = append(out, absentWarning(row.Warning, row))
+		}
+	}
+	return out
 }
 
 // whyImpossible explains why no warning can ever have the given ID, or returns "" if it finds no reason. This catches typos when an

@@ -3,6 +3,8 @@ package locale
 // germanConsoleNodes returns the translations for the console's pages on nodes, warnings and libraries.
 func germanConsoleNodes() map[string]string {
 	return map[string]string{
+		"The open session continues, unless you choose below to move it.":      "Die offene Sitzung läuft weiter, sofern Sie sie unten nicht verschieben lassen.",
+		"The %s open sessions continue, unless you choose below to move them.": "Die %s offenen Sitzungen laufen weiter, sofern Sie sie unten nicht verschieben lassen.",
 		"%d %% of quota":                         "%d %% des Kontingents",
 		"%d of %d nodes are up, serving %s.":     "%d von %d Knoten sind online und bedienen %s.",
 		"%s and %d more":                         "%s und %d weitere",

@@ -3,6 +3,10 @@ package locale
 // germanConsoleSettings returns the translations for the console's pages on settings, applications, rules and the audit log.
 func germanConsoleSettings() map[string]string {
 	return map[string]string{
+		"%s is not active now, and stays hidden if it occurs.":                                                  "%s ist derzeit nicht aktiv und bleibt ausgeblendet, falls die Warnung auftritt.",
+		"%q is not a valid time, so it is ignored. Enter a date such as 2030-01-31, or a duration such as 24h.": "%q ist keine gültige Zeit und wird ignoriert. Geben Sie ein Datum wie 2030-01-31 oder eine Dauer wie 24h ein.",
+		"Show all results":                "Alle Ergebnisse anzeigen",
+		"Choose another name.":            "Wählen Sie einen anderen Namen.",
 		"%d of %d healthy":                "%d von %d betriebsbereit",
 		"%s processes":                    "%s Prozesse",
 		"%s users":                        "%s Benutzer",
@@ -58,7 +62,7 @@ func germanConsoleSettings() map[string]string {
 		"A new session would go to %s":            "Eine neue Sitzung ginge an %s",
 		"Action":                                  "Aktion",
 		"Actor":                                   "Akteur",
-		"Actor, e.g. user:corp/ada":               "Akteur, z. B. user:corp/ada",
+		"Name of a token or user":                 "Name eines Tokens oder Benutzers",
 		"All copies match":                        "Alle Kopien stimmen überein",
 		"All settings have their default values.": "Alle Einstellungen haben ihren Standardwert.",
 		"Allowed: %s.":                            "Erlaubt: %s.",
@@ -152,7 +156,7 @@ func germanConsoleSettings() map[string]string {
 		"You can use the wildcards * and ?.":       "Die Platzhalter * und ? sind erlaubt.",
 
 		"An expression that the engine or node must satisfy, e.g. 'fast' in node.tags.":                                            "Ein Ausdruck, den die Engine oder der Knoten erfüllen muss, z. B. 'fast' in node.tags.",
-		"Changes requested by users and API clients, including those that were denied.":                                            "Von Benutzern und API-Clients angeforderte Änderungen, einschließlich der abgelehnten.",
+		"Changes requested by users and API clients. Requests that lacked the required role appear only in the node's log.":        "Von Benutzern und API-Clients angeforderte Änderungen. Anfragen ohne die nötige Rolle stehen nur im Log des Knotens.",
 		"Changes take effect immediately on all nodes and can be undone.":                                                          "Eine Änderung gilt sofort und überall und lässt sich zurücknehmen.",
 		"Documents that are loaded on engines or reloaded by tasks.":                                                               "Dokumente, die auf Engines geladen sind oder von Aufgaben neu geladen werden.",
 		"Each application has its own hosts, engines and settings. All other hosts and engines belong to the default application.": "Jede Anwendung hat eigene Hosts, Engines und Einstellungen. Alle übrigen Hosts und Engines gehören zur Standardanwendung.",

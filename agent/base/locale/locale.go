@@ -47,8 +47,17 @@ func (l Locale) T(text string, values ...any) string {
 	if len(values) == 0 {
 		return text
 	}
-	return fmt.Sprintf(text, values...)
+
+	// A value at the end, such as a reason that a user has entered, may bring its own punctuation.
+	out := fmt.Sprintf(text, values...)
+	if strings.HasSuffix(text, "%s.") && EndsSentence(out[:len(out)-1]) {
+		return out[:len(out)-1]
+	}
+	return out
 }
+
+// EndsSentence reports whether text ends with a period, a question mark or an exclamation mark.
+func EndsSentence(text string) bool { return strings.TrimRight(text, ".?!") != text }
 
 // Count translates a text that contains a number. It uses one if n is 1 and many otherwise, as in "1 day" and "%s days".
 func (l Locale) Count(n int, one, many string) string {

@@ -66,7 +66,7 @@ func auditCommand(p *command.Program) *cli.Command {
 func auditFilters(p *command.Program) []cli.Flag {
 	return []cli.Flag{
 		timeFlag(p, "since", "only entries after this time (such as 2030-01-02T03:04:05Z) or this long ago (such as 2h)"),
-		command.StringFlag("actor", "WHO", "only changes by this actor, such as token:ID, user:PROVIDER/NAME or local:USER"),
+		command.StringFlag("actor", "WHO", "only changes by this actor, such as a token's name, token:ID, user:PROVIDER/NAME or local:USER"),
 		command.StringFlag("object", "NAME", "only changes to this setting, node, task, rule or token"),
 		command.StringFlag("action", "ACTION", "only this action, such as setting.set"),
 	}

@@ -58,12 +58,16 @@ func warningList(c *command.Call) error {
 		return err
 	}
 	return c.PrintState(l, l.Meta, func(o *output.Printer) {
-		if len(l.Items) == 0 {
+		// JSON omits the idle silences, because programs take each item for a warning that exists.
+		status, _ := c.API.Status(c.Ctx) // The warnings are useful without them.
+		all := slices.Concat(l.Items, status.IdleSilences)
+		if len(all) == 0 {
 			o.Line("nothing needs attention")
 			return
 		}
+
 		var rows [][]string
-		for _, w := range l.Items {
+		for _, w := range all {
 			seen := ""
 			if a := w.Acknowledged; a != nil {
 				seen = fmt.Sprintf("%s, %s ago", a.By, output.Duration(c.Now().Sub(a.At)))

@@ -25,6 +25,7 @@ import (
 	"github.com/ushercluster/usher/scripts/bench/console"
 	"github.com/ushercluster/usher/scripts/bench/door"
 	"github.com/ushercluster/usher/scripts/bench/endurance"
+	"github.com/ushercluster/usher/scripts/bench/growth"
 	"github.com/ushercluster/usher/scripts/bench/placement"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
@@ -46,7 +47,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 		measure := map[string]func(ctx context.Context, args []string, out, progress io.Writer) error{
 			"footprint": footprint, "control": control, "failover": failover, "seats": seats, "scheduler": scheduler, "files": files,
 			"idle": idleCluster, "scale": scale, "door": door.Run, "abuse": abuse.Run, "console": console.Run, "placement": placement.Run,
-			"apps": apps.Run, "endurance": endurance.Run,
+			"apps": apps.Run, "endurance": endurance.Run, "growth": growth.Run,
 		}[args[0]]
 		if measure != nil {
 			return measure(ctx, args[1:], out, progress)

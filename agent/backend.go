@@ -186,22 +186,24 @@ func wrongClocks(v fsm.View, ahead map[peer.ID]time.Duration) []node.Notice {
 
 func (b *backend) Sessions(f rpc.SessionFilter) []api.Session {
 	names := document.NamesIn(b.View())
-	infos := b.door.Sessions(func(s session.Info) bool {
-		return (f.Engine == "" || s.Engine.Name() == f.Engine) &&
-			(f.Document == "" || slices.Contains(names.Keys(s.Documents), f.Document)) && (f.User == "" || s.User == f.User)
+	node := api.Ref{ID: b.Node.Self, Name: b.Name()}
+
+	var out []api.Session
+	b.door.EachSession(func(s session.Info) {
+		isWanted := (f.Engine == "" || s.Engine.Name() == f.Engine) && (f.User == "" || s.User == f.User) &&
+			(!f.OpenPages || s.InFlight+s.WebSockets > 0) && (f.Document == "" || slices.Contains(names.Keys(s.Documents), f.Document))
+		if isWanted {
+			out = append(out, api.Session{
+				ID: s.ID.String(), Engine: s.Engine, Node: node, User: s.User, Client: s.Client, Documents: names.Keys(s.Documents),
+				Created: s.Created, LastSeen: s.LastSeen, Requests: s.Requests, InFlight: s.InFlight, WebSockets: s.WebSockets,
+				Moved: moveOf(s.Moved),
+			})
+		}
 	})
-	out := make([]api.Session, 0, len(infos))
-	for _, s := range infos {
-		out = append(out, api.Session{
-			ID: s.ID.String(), Engine: s.Engine, Node: api.Ref{ID: b.Node.Self, Name: b.Name()}, User: s.User, Client: s.Client,
-			Documents: names.Keys(s.Documents), Created: s.Created, LastSeen: s.LastSeen,
-			Requests: s.Requests, InFlight: s.InFlight, WebSockets: s.WebSockets, Moved: moveOf(s.Moved), State: b.door.SessionState(s),
-		})
-	}
 	return out
 }
 
-// describeSession adds the details that are too expensive for session lists: the placement reason and the seat.
+// describeSession adds the details that are too expensive for session lists: the placement reason, the saved state and the seat.
 func (b *backend) describeSession(s *api.Session) {
 	id, err := session.ParseID(s.ID)
 	if err != nil {
@@ -209,7 +211,7 @@ func (b *backend) describeSession(s *api.Session) {
 	}
 	s.Seat = seatOf(b.View(), fsm.SessionID(id))
 	if info, here := b.door.Session(id); here {
-		s.Placed = placedOf(info)
+		s.Placed, s.State = placedOf(info), b.door.SessionState(info)
 		if info.Door != "" {
 			s.Door = &api.Ref{ID: info.Door}
 		}

@@ -66,15 +66,18 @@ func seatMember(ctx context.Context, n *node.Node, m signin.Membership) error {
 // seatedSessions returns the door's sessions that use seats.
 func seatedSessions(d *door.Door, v fsm.View) []seats.Session {
 	var out []seats.Session
-	names := document.NamesIn(v)
-	for _, s := range d.Sessions(func(s session.Info) bool { return v.TakesSeats(s.Engine.Name()) && !s.Hosted }) {
-		one := seats.Session{
-			ID: fsm.SessionID(s.ID), Engine: s.Engine.Name(), User: s.User,
-			Document: names.Key(s.First), Machine: s.Client, Seen: s.LastSeen,
+	names, takesSeats := document.NamesIn(v), map[peer.EngineID]bool{}
+	d.EachSession(func(s session.Info) {
+		if _, isKnown := takesSeats[s.Engine]; !isKnown {
+			takesSeats[s.Engine] = v.TakesSeats(s.Engine.Name())
 		}
-		one.Busy = s.InFlight+s.WebSockets > 0
-		out = append(out, one)
-	}
+		if takesSeats[s.Engine] && !s.Hosted {
+			out = append(out, seats.Session{
+				ID: fsm.SessionID(s.ID), Engine: s.Engine.Name(), User: s.User,
+				Document: names.Key(s.First), Machine: s.Client, Seen: s.LastSeen, Busy: s.InFlight+s.WebSockets > 0,
+			})
+		}
+	})
 	return out
 }
 

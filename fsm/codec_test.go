@@ -165,6 +165,8 @@ func samples() []Command {
 		&CloseSession{Session: "s", User: "u"},
 		&EndInterruptions{Node: "n", Library: 1, Seen: 2},
 		&AbandonWork{ID: "n", If: 1, Reason: "r"},
+		&StageSeats{Data: []byte("d")},
+		&AssignSeats{Kind: SeatDocument, Document: "d", Count: 1, Parts: [][]byte{{1}}, Data: []byte("u")},
 		&MarkHome{HomeRequest{"n", 1, "d", 2}, true},
 		&CreateUserToken{
 			UserToken{

@@ -166,6 +166,9 @@ const (
 	KindEndInterruptions Kind = 200
 	KindAbandonWork      Kind = 201
 	KindMarkHome         Kind = 202
+
+	KindStageSeats  Kind = 210
+	KindAssignSeats Kind = 211
 )
 
 // Proposer specifies who may propose a kind of command.
@@ -328,6 +331,9 @@ func kinds() map[Kind]info {
 		KindEndInterruptions: {"node.work-settled", LevelInterruptions, ByAgent, "", func() Command { return new(EndInterruptions) }},
 		KindAbandonWork:      {"node.abandon-work", LevelInterruptions, ByOperator, RoleOperator, func() Command { return new(AbandonWork) }},
 		KindMarkHome:         {"home.mark", LevelInterruptions, ByAgent, "", func() Command { return new(MarkHome) }},
+
+		KindStageSeats:  {"seat.stage", levelSeatLists, ByOperator, RoleLicense, func() Command { return new(StageSeats) }},
+		KindAssignSeats: {"seat.assign-list", levelSeatLists, ByOperator, RoleLicense, func() Command { return new(AssignSeats) }},
 
 		KindReplaceRecoveryKey: {"recovery-key.replace", levelRecoveryKey, ByOperator, RoleAdmin,
 			func() Command { return new(ReplaceRecoveryKey) }},

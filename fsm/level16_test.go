@@ -29,6 +29,7 @@ func TestLevel16CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.endings()
 	r.interruptions("after", true)
 	r.laterSettings(16)
+	r.seatLists()
 	r.snapshot("end.snapshot.gz")
 	r.keep()
 	r.compare()

@@ -90,6 +90,8 @@ const (
 
 	levelAuditDefaults = 16 // the audit log shows a setting's default before its first change, and after a reset
 	LevelInterruptions = 16 // direct programs and apps wait for a node that has their unpublished work
+	levelSeatLists     = 16 // a list of users gets seats at once
+	LevelOpenPages     = 16 // a node can list only its sessions that have open pages
 	LevelReadOnlyApps  = 16 // a deployment makes the folder of an app without the key data read-only
 	LevelEscapes       = 16 // every writable library escapes the names that it cannot have
 )

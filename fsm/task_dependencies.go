@@ -246,6 +246,13 @@ func (t *tx) checkUpstream(row *Task) *Error {
 			return refuse(CodeInvalid, "task %s waits for task %q, which there is not: make that first", row.Name, clip(name, 64))
 		}
 	}
+
+	// A new cycle needs a new trigger, and a task that waits for this one. Searching for each task of a chain would be quadratic.
+	old := get[*Task](t.txn, tableTasks, row.Name)
+	if old != nil && slices.Equal(old.Upstream(), row.Upstream()) || len(t.downstream(row.Name)) == 0 {
+		return nil
+	}
+
 	path := FindCycle(row.Name, func(name string) []string {
 		if name == row.Name {
 			return row.Upstream()

@@ -139,13 +139,33 @@ func NewTransaction(version string, commands []Command) (stages []Command, commi
 		}
 		data = appendBytes(data, b)
 	}
-	last := &CommitTransaction{Version: version}
+
+	parts, hashes, rest := splitParts(data)
+	for _, part := range parts {
+		stages = append(stages, part)
+	}
+	return stages, &CommitTransaction{Version: version, Parts: hashes, Data: rest}, nil
+}
+
+// splitParts returns the parts of some data that must be staged, their hashes, and the rest, which fits into the last command.
+func splitParts(data []byte) (parts []*StageTransaction, hashes [][]byte, rest []byte) {
 	for ; len(data) > transactionPartBytes/2; data = data[min(len(data), transactionPartBytes):] {
 		part := &StageTransaction{Data: data[:min(len(data), transactionPartBytes)]}
-		stages, last.Parts = append(stages, part), append(last.Parts, part.hash())
+		parts, hashes = append(parts, part), append(hashes, part.hash())
 	}
-	last.Data = data
-	return stages, last, nil
+	return parts, hashes, data
+}
+
+// joinParts reverses splitParts. It reports false if a part is missing.
+func joinParts(txn *memdb.Txn, hashes [][]byte, rest []byte) (data []byte, _ bool) {
+	for _, hash := range hashes {
+		part := get[*TransactionPart](txn, tableTransactions, string(hash))
+		if part == nil {
+			return nil, false
+		}
+		data = append(data, part.Data...)
+	}
+	return append(data, rest...), true
 }
 
 // TransactionPart is a piece of a transaction that is too large for one command.
@@ -215,16 +235,13 @@ func (c *CommitTransaction) apply(t *tx) *Error {
 }
 
 func (c *CommitTransaction) commands(txn *memdb.Txn) ([]Command, bool) {
-	var r reader
-	for _, hash := range c.Parts {
-		part := get[*TransactionPart](txn, tableTransactions, string(hash))
-		if part == nil {
-			return nil, false
-		}
-		r.b = append(r.b, part.Data...)
+	data, isWhole := joinParts(txn, c.Parts, c.Data)
+	if !isWhole {
+		return nil, false
 	}
+
 	var out []Command
-	for r.b = append(r.b, c.Data...); len(r.b) > 0; {
+	for r := (reader{b: data}); len(r.b) > 0; {
 		command, err := Decode(r.bytes())
 		if err != nil {
 			return nil, false

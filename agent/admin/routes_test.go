@@ -54,6 +54,7 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 		"PUT /v1/license":                   `{"text": "NAMED_CALS;5"}`,
 		"POST /v1/license/check":            `{"text": "NAMED_CALS;5"}`,
 		"POST /v1/seats":                    `{"user": "ada"}`,
+		"POST /v1/seats/list":               `{"users": ["ada"]}`,
 		"POST /v1/sign-in":                  `{"token": "` + r.tok.Viewer + `"}`,
 		"POST /v1/tokens":                   `{"name": "bot", "role": "viewer"}`,
 		"PUT /v1/libraries/{name}":          `{"copies": 1}`,
@@ -501,6 +502,7 @@ func accessTable() map[string]accessRule {
 		"GET /v1/license/file":                  {role: anyone}, // without the control number, unless the caller has the license role
 		"GET /v1/seats":                         {role: anyone},
 		"POST /v1/seats":                        {role: licensers},
+		"POST /v1/seats/list":                   {role: licensers},
 		"GET /v1/seats/groups":                  {role: anyone},
 		"PUT /v1/seats/groups/{group}":          {role: licensers},
 		"DELETE /v1/seats/groups/{group}":       {role: licensers},

@@ -2,6 +2,8 @@ package admin
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -202,4 +204,32 @@ func testSeatGroupsCountUsersAndWarnIfIneffective(t *testing.T) {
 	if _, err := c.RemoveSeatGroup(ctx, "finance"); problemCode(err) != api.CodeNotFound {
 		t.Errorf("a second RemoveSeatGroup = %v, want the problem not found", err)
 	}
+}
+
+func TestLicenseRoleAssignsALongListAndReadsItInPages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, ctx := newTestCluster(t), t.Context()
+		r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;3000")
+		c := r.client(n2, r.token(fsm.RoleLicense, nil, nil))
+
+		var users []string
+		for i := range 2500 {
+			users = append(users, fmt.Sprintf("a-user-with-a-long-name-%04d@corp.example", i))
+		}
+		_, err := c.AssignSeat(ctx, api.SeatSpec{User: users[7]})
+		testkit.OK(t, err)
+
+		done, err := c.AssignSeats(ctx, api.SeatHolders{Users: append(users[:2:2], users...)})
+		if err != nil || done.Assigned != 2499 || done.Held != 1 {
+			t.Errorf("AssignSeats = %+v, %v; want 2499 assigned and 1 held", done, err)
+		}
+
+		all, err := api.All(ctx, func(ctx context.Context, page ...api.Option) (api.List[api.Seat], error) {
+			return c.Seats(ctx, api.SeatFilter{}, page...)
+		})
+		testkit.OK(t, err)
+		if !slices.EqualFunc(all.Items, users, func(s api.Seat, user string) bool { return s.User == user }) {
+			t.Errorf("the pages have %d seats, want one for each user, in order", len(all.Items))
+		}
+	})
 }

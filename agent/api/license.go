@@ -141,6 +141,19 @@ type SeatSpec struct {
 	Document string `json:"document,omitempty"`
 }
 
+// SeatHolders is the body of POST /v1/seats/list. It is like a SeatSpec for each of the users.
+type SeatHolders struct {
+	Users    []string `json:"users"`
+	Document string   `json:"document,omitempty"`
+}
+
+// AssignedSeats counts the different users of a SeatHolders.
+type AssignedSeats struct {
+	Meta
+	Assigned int `json:"assigned"`
+	Held     int `json:"held"` // those who had the seat already
+}
+
 // SeatGroup is a group whose members get named seats as they sign in.
 type SeatGroup struct {
 	Meta
@@ -205,6 +218,11 @@ func (c *Client) Seats(ctx context.Context, f SeatFilter, opts ...Option) (List[
 // AssignSeat gives a user a named seat, or one for a document.
 func (c *Client) AssignSeat(ctx context.Context, s SeatSpec, opts ...Option) (Seat, error) {
 	return exchange[Seat](ctx, c, http.MethodPost, "/v1/seats", s, opts)
+}
+
+// AssignSeats gives seats to all of some users, or to none.
+func (c *Client) AssignSeats(ctx context.Context, l SeatHolders, opts ...Option) (AssignedSeats, error) {
+	return exchange[AssignedSeats](ctx, c, http.MethodPost, "/v1/seats/list", l, opts)
 }
 
 // ReleaseSeat withdraws a user's seat for a document, or the user's named seat if document is "". The result says when the seat

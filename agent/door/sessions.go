@@ -59,6 +59,9 @@ func (d *Door) CloseSession(id session.ID, why ending.Reason) bool { return d.ow
 // Sessions returns the local sessions that keep accepts, oldest first. A nil keep accepts all. keep must not call the door.
 func (d *Door) Sessions(keep func(session.Info) bool) []session.Info { return d.owner.List(keep) }
 
+// EachSession is session.Owner.Each.
+func (d *Door) EachSession(f func(session.Info)) { d.owner.Each(f) }
+
 // Session returns a local session, or false if it is not here.
 func (d *Door) Session(id session.ID) (session.Info, bool) { return d.owner.Lookup(id) }
 

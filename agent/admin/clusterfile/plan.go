@@ -290,6 +290,7 @@ func (p *planner) warnOfLockouts(after fsm.View) {
 
 // warnOfGrants says who will gain or lose access, and warns of grants that will open more, or less, than they seem to.
 func (p *planner) warnOfGrants(after fsm.View) {
+	p.call.AccessChanges = map[string][]api.AccessChange{}
 	for _, o := range grant.Overreaches(after) {
 		p.warn("%s; give it reach: path or reach: application", o.Text)
 	}
@@ -304,7 +305,8 @@ func (p *planner) warnOfGrants(after fsm.View) {
 		}
 
 		p.warnings = append(p.warnings, access.GrantWarnings(p.before, after, name)...)
-		for _, line := range grant.Summary(access.Changes(p.before, after, name)) {
+		p.call.AccessChanges[name] = access.Changes(p.before, after, name)
+		for _, line := range grant.Summary(p.call.AccessChanges[name]) {
 			p.warn("application %s: %s", name, line)
 		}
 	}

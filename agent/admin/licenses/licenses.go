@@ -61,6 +61,7 @@ func (h *handlers) licenseRoutes() []rest.Route {
 			listSeatDays, rest.WithFallback, rest.WithTables(seats)),
 		rest.WriteRoute(http.MethodPost, "/v1/seats", fsm.KindAssignSeat, "Assign a named seat or a document seat to a user",
 			assignSeat, rest.WithCreated),
+		rest.WriteRoute(http.MethodPost, "/v1/seats/list", fsm.KindAssignSeats, "Assign seats to all of some users, or to none", assignSeats),
 		rest.WriteRoute(http.MethodDelete, "/v1/seats/users/{user}", fsm.KindReleaseSeat, "Release a user's seat; open sessions continue",
 			releaseSeat, rest.WithCondition, rest.WithQuery("document", "release the seat for this document instead of the named seat")),
 		rest.ListRoute("/v1/seats/groups", fsm.RoleViewer, "List the groups whose members get named seats",

@@ -2,6 +2,7 @@ package licenses
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -40,8 +41,18 @@ func listSeats(c *rest.Call) (api.List[api.Seat], error) {
 		}
 		on = n.ID
 	}
-	rows := slices.DeleteFunc(takenSeats(v, fsm.StampOf(c.Now())), func(r seatRow) bool { return !seatMatches(f, r.Seat, on) })
-	return rest.ListOf(w, rows, func(r seatRow) string { return r.key }, func(r seatRow) api.Seat { return r.Seat }), nil
+
+	page := rest.TopN[seatRow]{Limit: w.Limit + 1, Compare: rest.ByKey[api.Seat]}
+	var key []byte
+	eachTakenSeat(v, fsm.StampOf(c.Now()), func(s api.Seat, m fsm.Meta, sub string) {
+		key = appendSeatKey(key[:0], s, m, sub)
+		last, isFull := page.Last()
+		isOnPage := string(key) > w.After && (!isFull || string(key) < last.Key)
+		if isOnPage && seatMatches(f, s, on) {
+			page.Add(seatRow{Key: string(key), Row: withRow(s, m)})
+		}
+	})
+	return rest.ListOf(w, page.Sorted(), func(r seatRow) string { return r.Key }, func(r seatRow) api.Seat { return r.Row }), nil
 }
 
 // seatMatches reports whether a seat matches the filter; on is the filter's node, "" for any.
@@ -51,24 +62,32 @@ func seatMatches(f api.SeatFilter, s api.Seat, on peer.ID) bool {
 		(!f.Returning || s.State == api.SeatReturning || s.State == api.SeatReleased)
 }
 
-// seatRow is a seat and its sort key.
-type seatRow struct {
-	api.Seat
-	key string
+type seatRow = rest.Keyed[api.Seat]
+
+// appendSeatKey appends the key that sorts seats by kind and user. sub distinguishes rows that one command has created.
+func appendSeatKey(key []byte, s api.Seat, m fsm.Meta, sub string) []byte {
+	for _, part := range []string{s.Kind, excerpt.Of(s.User, 256), excerpt.Of(s.Document, 256)} {
+		key = append(append(key, part...), 0)
+	}
+	return append(binary.BigEndian.AppendUint64(key, m.Created), sub...)
 }
 
-// takenSeats returns all seats that are not free, sorted by kind and user. It merges four tables: seats assigned to users, seats of
-// open sessions, seats of sessions that ended early, and usage passes.
-func takenSeats(v fsm.View, now fsm.Stamp) []seatRow {
-	var out []seatRow
-	add := func(s api.Seat, m fsm.Meta, sub string) {
-		s.Row, s.Nodes = rest.RowOf(m), rest.NonNil(s.Nodes)
-		key := fmt.Sprintf("%s\x00%s\x00%s\x00%020d%s", s.Kind, excerpt.Of(s.User, 256), excerpt.Of(s.Document, 256), m.Created, sub)
-		out = append(out, seatRow{s, key})
-	}
+func withRow(s api.Seat, m fsm.Meta) api.Seat {
+	s.Row, s.Nodes = rest.RowOf(m), rest.NonNil(s.Nodes)
+	return s
+}
+
+// eachTakenSeat calls add for all seats that are not free. It merges four tables: seats assigned to users, seats of open sessions,
+// seats of sessions that ended early, and usage passes.
+func eachTakenSeat(v fsm.View, now fsm.Stamp, add func(s api.Seat, m fsm.Meta, sub string)) {
 	used, passes := map[seatHolder][]api.Ref{}, map[uint64]*fsm.Seat{}
+	refs := map[peer.ID]api.Ref{}
+	for _, n := range v.Nodes() {
+		refs[n.ID] = rest.RefOf(v, n.ID)
+	}
+
 	for s := range v.Seats() {
-		ref := rest.RefOf(v, s.Node)
+		ref := cmp.Or(refs[s.Node], api.Ref{ID: s.Node})
 		switch s.Kind {
 		case fsm.SeatSession:
 			add(api.Seat{
@@ -98,8 +117,6 @@ func takenSeats(v fsm.View, now fsm.Stamp) []seatRow {
 			add(usageSeatOf(v, p, passes[p.Created]), p.Meta, "p")
 		}
 	}
-	slices.SortFunc(out, func(a, b seatRow) int { return cmp.Compare(a.key, b.key) })
-	return out
 }
 
 // seatHolder identifies a named or document seat.
@@ -167,6 +184,33 @@ func assignSeat(c *rest.Call, in api.SeatSpec) (api.Seat, error) {
 	return seatOf(c, kind, user, document), nil
 }
 
+func assignSeats(c *rest.Call, in api.SeatHolders) (out api.AssignedSeats, _ error) {
+	v, err := c.Read()
+	if err != nil {
+		return out, err
+	}
+
+	kind, document := seatKind(in.Document), rest.DocumentKey(v, in.Document)
+	var users []string
+	for _, name := range in.Users {
+		if strings.Contains(name, "\n") {
+			return out, rest.Invalid(fmt.Sprintf("the name %.64q has a line break", name), "")
+		}
+		users = append(users, rest.CanonicalUser(v, name))
+	}
+	users = slices.Compact(slices.Sorted(slices.Values(users)))
+
+	for _, user := range users {
+		if a := v.Assignment(kind, user, document); a != nil && a.Released == 0 {
+			out.Held++
+		}
+	}
+	out.Assigned = len(users) - out.Held
+
+	stages, commit := fsm.NewSeatList(kind, document, users)
+	return out, c.ProposeStaged(v, stages, commit)
+}
+
 // seatKind returns SeatDocument if a document is given, and SeatNamed otherwise.
 func seatKind(document string) fsm.SeatKind {
 	if document != "" {
@@ -177,14 +221,23 @@ func seatKind(document string) fsm.SeatKind {
 
 // seatOf returns a user's seat after a change. If the seat was freed immediately, it returns a placeholder that is free as of now.
 func seatOf(c *rest.Call, k fsm.SeatKind, user, document string) api.Seat {
-	for _, r := range takenSeats(c.View, fsm.StampOf(c.Now())) {
-		if r.Kind == string(k) && r.User == user && r.Document == document {
-			return r.Seat
+	a := c.View.Assignment(k, user, document)
+	if a == nil || a.Free != 0 && a.Free <= fsm.StampOf(c.Now()) {
+		return api.Seat{
+			Kind: string(k), State: api.SeatReturning, User: user, Document: document, Nodes: []api.Ref{}, Since: c.Now(), Free: c.Now(),
 		}
 	}
-	return api.Seat{
-		Kind: string(k), State: api.SeatReturning, User: user, Document: document, Nodes: []api.Ref{}, Since: c.Now(), Free: c.Now(),
+
+	var on []api.Ref
+	for s := range c.View.Seats() {
+		if a.Open == 0 { // This is usual, and saves the search.
+			break
+		}
+		if seatHolderOf(s) == (seatHolder{k, user, document}) && !slices.Contains(on, rest.RefOf(c.View, s.Node)) {
+			on = append(on, rest.RefOf(c.View, s.Node))
+		}
 	}
+	return withRow(assignmentOf(a, on), a.Meta)
 }
 
 func releaseSeat(c *rest.Call, _ api.Nothing) (api.Seat, error) {

@@ -50,7 +50,7 @@ type Backend interface {
 	// Count returns the current number of sessions on this node's engines.
 	Count() api.Count
 	// Sessions returns the sessions on this node's engines, in any order. The filter is only a hint, so the result may include
-	// other sessions.
+	// other sessions. The caller may change it.
 	Sessions(f rpc.SessionFilter) []api.Session
 	// Explain reports where this node's door would place a new session for a host, which may be "". It returns false while the node
 	// has no cluster state.

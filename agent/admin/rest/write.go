@@ -221,6 +221,11 @@ func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, widens []a
 	if err != nil {
 		return err
 	}
+	return c.ProposeStaged(v, stages, commit)
+}
+
+// ProposeStaged proposes the parts of a large change, and then the command that makes it.
+func (c *Call) ProposeStaged(v fsm.View, stages []fsm.Command, commit fsm.Command) error {
 	for _, stage := range stages {
 		c.RestartTimeout()
 		// Only the final commit carries the request's Idempotency-Key, so the stages do not use c.Proposal.
@@ -230,7 +235,7 @@ func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, widens []a
 		}
 	}
 	c.RestartTimeout()
-	_, err = c.Propose(commit)
+	_, err := c.Propose(commit)
 	return err
 }
 

@@ -188,9 +188,9 @@ func (h *handlers) sessionsOn(ctx context.Context, c *rest.Call, id peer.ID, q s
 // localSessions returns this node's part of a list of sessions.
 func (h *handlers) localSessions(c *rest.Call, q sessionQuery) api.List[api.Session] {
 	applications := c.Backend().View().Applications()
-	all := slices.DeleteFunc(slices.Clone(c.Backend().Sessions(q.SessionFilter)), func(s api.Session) bool {
+	all := slices.DeleteFunc(c.Backend().Sessions(q.SessionFilter), func(s api.Session) bool {
 		return q.Engine != "" && s.Engine.Name() != q.Engine || q.Document != "" && !slices.Contains(s.Documents, q.Document) ||
-			q.User != "" && s.User != q.User ||
+			q.User != "" && s.User != q.User || q.OpenPages && s.OpenPages() == 0 ||
 			q.Application != "" && fsm.ApplicationName(fsm.OwnerOf(applications, s.Engine.Name())) != q.Application
 	})
 	for i := range all {
@@ -234,7 +234,7 @@ func (h *handlers) internalSessions(c *rest.Call, _ api.Nothing) (api.List[api.S
 		return api.List[api.Session]{}, err
 	}
 	of := rpc.SessionFilter{Engine: c.Param("engine"), Document: c.Param("document"), User: c.Param("user")}
-	of.Application = c.Param("application")
+	of.Application, of.OpenPages = c.Param("application"), c.Param("open_pages") != ""
 	return h.localSessions(c, sessionQuery{SessionFilter: of, FindRequest: w, before: before}), nil
 }
 

@@ -114,7 +114,9 @@ func occurrenceRows(v fsm.View, task string, w occurrenceFilter) []*fsm.Occurren
 		}
 	}
 	rows = slices.DeleteFunc(rows, func(o *fsm.Occurrence) bool { return !w.matches(o) })
-	slices.SortFunc(rows, func(a, b *fsm.Occurrence) int { return strings.Compare(occurrenceKey(a), occurrenceKey(b)) })
+	slices.SortFunc(rows, func(a, b *fsm.Occurrence) int { // This is the order of occurrenceKey.
+		return cmp.Or(cmp.Compare(max(0, b.Due), max(0, a.Due)), strings.Compare(a.Task, b.Task))
+	})
 	return rows
 }
 

@@ -3,7 +3,6 @@ package grant
 import (
 	"cmp"
 	"math/bits"
-	"slices"
 	"strings"
 
 	"golang.org/x/text/unicode/norm"
@@ -41,6 +40,9 @@ type Set struct {
 	all    []grant
 	paths  bool // at least one grant is for a path
 	nobody *Holder
+
+	byEntry map[string][]int // the indexes in all of the grants that have an entry, unless that is a group
+	byGroup map[string][]int
 }
 
 type grant struct {
@@ -62,7 +64,7 @@ func (g *grant) opensUnnamed(inPerson bool) bool {
 
 // New compiles the grants of one application.
 func New(rows []*fsm.Grant, application string, names Names) *Set {
-	s := &Set{}
+	s := &Set{byEntry: map[string][]int{}, byGroup: map[string][]int{}}
 	for _, row := range rows {
 		if row.Application != application {
 			continue
@@ -79,6 +81,11 @@ func New(rows []*fsm.Grant, application string, names Names) *Set {
 		g.needle = needleOf(cmp.Or(g.folder, g.path))
 		for i, to := range row.To {
 			g.to[i] = names.Entry(to)
+			if group, isGroup := strings.CutPrefix(g.to[i], fsm.ToGroup); isGroup {
+				s.byGroup[group] = append(s.byGroup[group], len(s.all))
+			} else {
+				s.byEntry[g.to[i]] = append(s.byEntry[g.to[i]], len(s.all))
+			}
 		}
 		s.all, s.paths = append(s.all, g), s.paths || g.path != ""
 	}
@@ -151,34 +158,31 @@ func (s *Set) Holder(user string, in func(group string) bool) *Holder {
 	if n := len(s.all); n > ownBits {
 		h.more = make([]bool, n-ownBits)
 	}
-	asked := map[string]bool{}
-	member := func(group string) bool {
-		if in == nil {
-			return false
+
+	first := len(s.all) // of the grants that open unnamed addresses
+	add := func(indexes []int, inPerson bool) {
+		for _, i := range indexes {
+			if i < ownBits {
+				h.own |= 1 << i
+			} else {
+				h.more[i-ownBits] = true
+			}
+			if i < first && s.all[i].opensUnnamed(inPerson) {
+				first, h.any = i, s.all[i].name
+			}
 		}
-		is, known := asked[group]
-		if !known {
-			is = in(group)
-			asked[group] = is
-		}
-		return is
 	}
-	for i := range s.all {
-		g := &s.all[i]
-		inPerson := user != "" && slices.ContainsFunc(g.to, func(to string) bool {
-			group, isGroup := strings.CutPrefix(to, fsm.ToGroup)
-			return to == fsm.ToSignedIn || to == fsm.ToUser+user || isGroup && member(group)
-		})
-		if !inPerson && !slices.Contains(g.to, fsm.ToAnyone) {
-			continue
-		}
-		if i < ownBits {
-			h.own |= 1 << i
-		} else {
-			h.more[i-ownBits] = true
-		}
-		if h.any == "" && g.opensUnnamed(inPerson) {
-			h.any = g.name
+
+	add(s.byEntry[fsm.ToAnyone], false)
+	if user == "" {
+		return h
+	}
+
+	add(s.byEntry[fsm.ToSignedIn], true)
+	add(s.byEntry[fsm.ToUser+user], true)
+	for group, indexes := range s.byGroup {
+		if in != nil && in(group) {
+			add(indexes, true)
 		}
 	}
 	return h

@@ -3,9 +3,9 @@ package grant
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
@@ -251,8 +251,9 @@ func (p policy) guardsDocuments() bool {
 
 // rules returns the rules that can refuse users of the application.
 func (p policy) rules() []*fsm.Rule {
+	prefix := p.app.DocumentKey("")
 	return slices.DeleteFunc(p.Rules(), func(r *fsm.Rule) bool {
-		return !guardsAccess(r) || !canBeginWith(r.Resource, p.app.DocumentKey(""))
+		return !canBeginWith(r.Resource, prefix) || !guardsAccess(r)
 	})
 }
 
@@ -394,11 +395,22 @@ func PatternsToClose(before, after fsm.View, application string) []string {
 	})
 }
 
-var aboutRequest = regexp.MustCompile(`\b(user|client|request)\b|^\s*false\s*$`)
-
 // guardsAccess reports whether a rule can refuse users, rather than only choose among engines.
 func guardsAccess(r *fsm.Rule) bool {
-	return r.Action == fsm.RuleOpen && aboutRequest.MatchString(r.Condition)
+	if r.Action != fsm.RuleOpen {
+		return false
+	}
+
+	// A regular expression would be ten times slower, and this runs for each rule and application.
+	isBetweenWords := func(c rune) bool {
+		return c != '_' && (c > unicode.MaxASCII || !unicode.IsLetter(c) && !unicode.IsDigit(c))
+	}
+	for word := range strings.FieldsFuncSeq(r.Condition, isBetweenWords) {
+		if word == "user" || word == "client" || word == "request" {
+			return true
+		}
+	}
+	return strings.TrimSpace(r.Condition) == "false"
 }
 
 // liftedRules finds rules about users that are removed, changed, or overridden by a rule with a lower priority number.

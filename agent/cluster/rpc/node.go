@@ -291,6 +291,10 @@ func (c *Client) Sessions(ctx context.Context, node peer.ID, of SessionFilter, l
 			values.Set(key, v)
 		}
 	}
+	if of.OpenPages {
+		values.Set("open_pages", "true")
+	}
+
 	var out api.List[api.Session]
 	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/sessions?"+values.Encode(), nil, &out)
 	return out, err
@@ -301,6 +305,8 @@ type SessionFilter struct {
 	Engine   string // the engine's name
 	Document string
 	User     string
+
+	OpenPages bool // only the sessions that have some
 
 	Application  string
 	Search, Sort string // as in the API

@@ -48,6 +48,9 @@ func (o *Owner) List(keep func(Info) bool) []Info {
 	return out
 }
 
+// Each calls f for the local sessions in any order, which is much cheaper than List. f must not call the owner.
+func (o *Owner) Each(f func(Info)) { o.table.each(func(r *Session) { f(o.infoOf(r)) }) }
+
 // Lookup returns a local session, or false if it is not here.
 func (o *Owner) Lookup(id ID) (Info, bool) {
 	s := o.table.shard(id)

@@ -45,6 +45,7 @@ func seatCommands(p *command.Program) []*cli.Command {
 			Flags: []cli.Flag{
 				command.StringFlag("document", "DOCUMENT", "assign a seat for this document only"), command.StringFlag("group", "GROUP",
 					"give each member of this group a named seat at sign-in, until they leave the group"),
+				command.StringFlag("file", "FILE", "assign seats to all users in this file, one on each line, or to none; - is standard input"),
 			},
 			Action: p.Action(command.Between(0, 1), seatAssign),
 		},
@@ -186,10 +187,14 @@ func seatAssign(c *command.Call) error {
 	switch group, err := groupArg(c); {
 	case err != nil:
 		return err
+	case c.CLI.IsSet("file") && (group != "" || c.Arg(0) != ""):
+		return command.Usage("omit USER and --group", "--file names all users who get a seat")
+	case c.CLI.IsSet("file"):
+		return seatAssignList(c, c.CLI.String("file"))
 	case group != "":
 		return seatAssignGroup(c, group)
 	case c.Arg(0) == "":
-		return command.Usage("usher license assign USER, or --group GROUP", "specify who gets the seat")
+		return command.Usage("usher license assign USER, --file FILE or --group GROUP", "specify who gets the seat")
 	}
 	s, err := command.Request(c, func(ctx context.Context) (api.Seat, error) {
 		return c.API.AssignSeat(ctx, api.SeatSpec{User: c.Arg(0), Document: c.CLI.String("document")})

@@ -1,0 +1,35 @@
+package licenses
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestListOfNamesIsReadAsSavedOrRefusedWithItsCause(t *testing.T) {
+	for name, tt := range map[string]struct{ file, want string }{
+		"plain":            {"ada\nCORP\\jörg\n", `["ada" "CORP\\jörg"]`},
+		"Notepad":          {"\xef\xbb\xbfada\r\n\r\n ben \r\n   \r\ncleo", `["ada" "ben" "cleo"]`},
+		"PowerShell 5":     {"\xff\xfea\x00\r\x00\n\x00\xf6\x00\r\x00\n\x00", `["a" "ö"]`},
+		"an old Mac":       {"ada\rben\r", `["ada" "ben"]`},
+		"quoted":           {"# sales\n\"Lovelace, Ada\"\n\"ben\"\n", `["Lovelace, Ada" "ben"]`},
+		"Latin-1":          {"ada\nj\xf6rg\n", "line 2 is not text"},
+		"Export-Csv":       {"#TYPE Selected.ADUser\n\"SamAccountName\"\n\"ada\"\n", `line 2, "SamAccountName", looks like a heading`},
+		"commas":           {"ada\nben,sales\n", "line 2 has several columns"},
+		"German Excel":     {"ada;Vertrieb\n", "line 1 has several columns"},
+		"copied cells":     {"ada\tsales\n", "line 1 has several columns"},
+		"an unended quote": {"ada\n\"ben\ncleo\n", "line 2"},
+		"empty":            {"\n\n", "no names"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			names, err := parseNames([]byte(tt.file))
+			got := fmt.Sprintf("%q", names)
+			if err != nil {
+				got = err.Error()
+			}
+			if !strings.Contains(got, tt.want) {
+				t.Errorf("got %s, want %s", got, tt.want)
+			}
+		})
+	}
+}

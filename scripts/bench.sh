@@ -67,7 +67,7 @@ Usage:
       the cost of open pages, and how soon they show a change; five minutes. Uses chromium from PATH
   bench.sh growth [--only REGEXP] [--rows N] [--hold]
       the CPU time of every reading command, every console page and a small change of each kind, in a large cluster
-      and in one with ten times the data; ten minutes. --hold keeps the larger one running, for profiles
+      and in one with ten times the data; a quarter of an hour. --hold keeps the larger one running, for profiles
   bench.sh seats [--rounds N] [--time DURATION]
       how many new sessions a second three agents admit under a license, and what a seat adds to the first
       request of a session; four minutes

@@ -159,6 +159,7 @@ func (s *site) configure(ctx context.Context) error {
 		return err
 	}
 
+	// Users come first, because each would be checked against all grants and rules.
 	for i := range objects*s.scale - spare {
 		if _, err := s.usher(ctx, s.addUser(i)); err != nil {
 			return err
@@ -173,7 +174,7 @@ func (s *site) addUser(i int) string {
 }
 
 func (s *site) upload(ctx context.Context) error {
-	_, err := s.usher(ctx, "file put "+filepath.Join(s.dir, "files")+" library0/folder0")
+	_, err := s.usher(ctx, "file put --in-parts "+filepath.Join(s.dir, "files")+" library0/folder0")
 	return err
 }
 

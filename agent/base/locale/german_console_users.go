@@ -132,6 +132,7 @@ func germanConsoleUsers() map[string]string {
 		"Apply license":                   "Lizenz anwenden",
 		"Apply this license?":             "Diese Lizenz anwenden?",
 		"Assign seat":                     "Platz zuweisen",
+		"Assign seats to a list":          "Plätze an eine Liste vergeben",
 		"Authorization code":              "Autorisierungscode",
 		"Authorize":                       "Autorisieren",
 		"available from %s":               "frei ab %s",

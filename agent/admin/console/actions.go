@@ -29,7 +29,7 @@ func (v *request) actionLabels() map[string]string {
 		"provider.put": v.T("Save provider"), "provider.remove": v.T("Remove provider"),
 		"receiver.put": v.T("Save receiver"), "receiver.remove": v.T("Remove receiver"),
 		"rule.put": v.T("Save rule"), "rule.remove": v.T("Delete rule"),
-		"seat.assign-list": v.T("Assign seats to a list"), "seat.stage": v.T("Prepare several changes"),
+		"seat.assign-list": v.T("Assign seats to a list"), "seat.stage": v.T("Prepare a list of seats"),
 		"seat.assign": v.T("Assign seat"), "seat.release": v.T("Release seat"), "seat.group": v.T("Change seats of a group"),
 		"seat.free-document": v.T("Release seats of a document"), "session.move": v.T("Move session"),
 		"secret.seal": v.T("Save secret"), "secret.forget": v.T("Delete secret"),

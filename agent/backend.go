@@ -186,20 +186,35 @@ func wrongClocks(v fsm.View, ahead map[peer.ID]time.Duration) []node.Notice {
 
 func (b *backend) Sessions(f rpc.SessionFilter) []api.Session {
 	names := document.NamesIn(b.View())
-	node := api.Ref{ID: b.Node.Self, Name: b.Name()}
 
-	var out []api.Session
+	var infos []session.Info
 	b.door.EachSession(func(s session.Info) {
 		isWanted := (f.Engine == "" || s.Engine.Name() == f.Engine) && (f.User == "" || s.User == f.User) &&
 			(!f.OpenPages || s.InFlight+s.WebSockets > 0) && (f.Document == "" || slices.Contains(names.Keys(s.Documents), f.Document))
 		if isWanted {
-			out = append(out, api.Session{
-				ID: s.ID.String(), Engine: s.Engine, Node: node, User: s.User, Client: s.Client, Documents: names.Keys(s.Documents),
-				Created: s.Created, LastSeen: s.LastSeen, Requests: s.Requests, InFlight: s.InFlight, WebSockets: s.WebSockets,
-				Moved: moveOf(s.Moved),
-			})
+			infos = append(infos, s)
 		}
 	})
+	return b.sessionsOf(infos)
+}
+
+// sessionsFrom implements admin.Config.SessionsFrom.
+func (b *backend) sessionsFrom(id string, n int) (page []api.Session, others int) {
+	first, _ := session.ParseID(id) // Without a valid ID, the page begins with the first session.
+	infos, others := b.door.SessionsFrom(first, n)
+	return b.sessionsOf(infos), others
+}
+
+func (b *backend) sessionsOf(infos []session.Info) []api.Session {
+	names, node := document.NamesIn(b.View()), api.Ref{ID: b.Node.Self, Name: b.Name()}
+	out := make([]api.Session, 0, len(infos))
+	for _, s := range infos {
+		out = append(out, api.Session{
+			ID: s.ID.String(), Engine: s.Engine, Node: node, User: s.User, Client: s.Client, Documents: names.Keys(s.Documents),
+			Created: s.Created, LastSeen: s.LastSeen, Requests: s.Requests, InFlight: s.InFlight, WebSockets: s.WebSockets,
+			Moved: moveOf(s.Moved),
+		})
+	}
 	return out
 }
 

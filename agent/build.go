@@ -297,6 +297,7 @@ func (a *Agent) buildAdmin(r *running) {
 		},
 		TaskRules: projected.TaskRules, UsableRules: projected.UsableRules,
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
+		SessionsFrom:    r.backend.sessionsFrom,
 		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,
 		TryEngines: a.tryEngines, Inventory: r.inventory, Engines: a.engines.All, TLSPort: r.ports.TLSPort(), Homes: r.homes,
 		DemoEngine: a.opts.DemoEngine, Notices: n.Notices,

@@ -104,6 +104,9 @@ type Config struct {
 	// DescribeSession adds the seat, the door and the placement reason to a local session. It is called only for sessions that
 	// appear in a response.
 	DescribeSession func(*api.Session)
+	// SessionsFrom returns the first n local sessions from an ID on, and the number of all others. If it is nil, each page of a list
+	// reads all sessions.
+	SessionsFrom func(id string, n int) (page []api.Session, others int)
 	// TurnedAway returns the users who were denied a session at this node's door in the last 24 hours.
 	TurnedAway func() []api.TurnedAway
 	// Inventory holds the document lists of all engines, and Engines returns this node's engines.
@@ -246,7 +249,8 @@ func New(cfg Config) *Server {
 		ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses,
 	}
 	sessionDeps := sessions.Deps{
-		Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
+		SessionsFrom: cfg.SessionsFrom,
+		Overview:     summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
 		Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort, Files: cfg.Files, Seal: cfg.Seal,
 		ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
 		AppData: cfg.AppData, PageLife: cfg.PageLife,

@@ -62,6 +62,11 @@ func (d *Door) Sessions(keep func(session.Info) bool) []session.Info { return d.
 // EachSession is session.Owner.Each.
 func (d *Door) EachSession(f func(session.Info)) { d.owner.Each(f) }
 
+// SessionsFrom is session.Owner.From.
+func (d *Door) SessionsFrom(first session.ID, n int) (page []session.Info, others int) {
+	return d.owner.From(first, n)
+}
+
 // Session returns a local session, or false if it is not here.
 func (d *Door) Session(id session.ID) (session.Info, bool) { return d.owner.Lookup(id) }
 

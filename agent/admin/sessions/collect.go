@@ -188,7 +188,8 @@ func (h *handlers) sessionsOn(ctx context.Context, c *rest.Call, id peer.ID, q s
 // localSessions returns this node's part of a list of sessions.
 func (h *handlers) localSessions(c *rest.Call, q sessionQuery) api.List[api.Session] {
 	applications := c.Backend().View().Applications()
-	all := slices.DeleteFunc(c.Backend().Sessions(q.SessionFilter), func(s api.Session) bool {
+	all, others := h.candidates(c, q)
+	all = slices.DeleteFunc(all, func(s api.Session) bool {
 		return q.Engine != "" && s.Engine.Name() != q.Engine || q.Document != "" && !slices.Contains(s.Documents, q.Document) ||
 			q.User != "" && s.User != q.User || q.OpenPages && s.OpenPages() == 0 ||
 			q.Application != "" && fsm.ApplicationName(fsm.OwnerOf(applications, s.Engine.Name())) != q.Application
@@ -197,6 +198,7 @@ func (h *handlers) localSessions(c *rest.Call, q sessionQuery) api.List[api.Sess
 		all[i].Documents = rest.NonNil(all[i].Documents)
 	}
 	found, totals := rest.Match(q.FindRequest, all, sessionFinder())
+	totals.All, totals.Rows = totals.All+others, totals.Rows+others
 	if q.before != "" {
 		found = slices.DeleteFunc(found, func(r rest.Keyed[api.Session]) bool { return r.Key >= q.before })
 	}
@@ -207,6 +209,18 @@ func (h *handlers) localSessions(c *rest.Call, q sessionQuery) api.List[api.Sess
 		})
 	out.Totals = &totals
 	return out
+}
+
+// candidates returns at least the local sessions of a query's page, and the number of further ones that match.
+func (h *handlers) candidates(c *rest.Call, q sessionQuery) (sessions []api.Session, others int) {
+	isPlain := q.SessionFilter == rpc.SessionFilter{} && len(q.Words) == 0 && q.Column == "" && q.State == ""
+	if !isPlain || h.SessionsFrom == nil {
+		return c.Backend().Sessions(q.SessionFilter), 0
+	}
+
+	// The cursor's own session comes first, and one more shows that another page follows.
+	id, _, _ := strings.Cut(q.After, "\x00")
+	return h.SessionsFrom(id, q.Limit+2)
 }
 
 // sessionKey returns a unique key for a session. It includes the engine, because a session that has just moved may still be listed

@@ -33,6 +33,7 @@ import (
 type Deps struct {
 	Overview            *overview.Service
 	DescribeSession     func(*api.Session)
+	SessionsFrom        func(id string, n int) (page []api.Session, others int)
 	TurnedAway          func() []api.TurnedAway
 	ValidateApplication func(*fsm.Application) error
 	TryEngines          func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult

@@ -51,6 +51,27 @@ func (o *Owner) List(keep func(Info) bool) []Info {
 // Each calls f for the local sessions in any order, which is much cheaper than List. f must not call the owner.
 func (o *Owner) Each(f func(Info)) { o.table.each(func(r *Session) { f(o.infoOf(r)) }) }
 
+// From returns the first n local sessions in the order of their IDs, beginning at an ID, and the number of all others. Unlike Each, it
+// describes only those that it returns.
+func (o *Owner) From(first ID, n int) (page []Info, others int) {
+	var ids []ID
+	o.table.each(func(r *Session) {
+		others++
+		if bytes.Compare(r.ID[:], first[:]) >= 0 {
+			ids = append(ids, r.ID)
+		}
+	})
+	slices.SortFunc(ids, func(a, b ID) int { return bytes.Compare(a[:], b[:]) })
+
+	for i := 0; i < len(ids) && len(page) < n; i++ {
+		others--
+		if s, isOpen := o.Lookup(ids[i]); isOpen {
+			page = append(page, s)
+		}
+	}
+	return page, others
+}
+
 // Lookup returns a local session, or false if it is not here.
 func (o *Owner) Lookup(id ID) (Info, bool) {
 	s := o.table.shard(id)

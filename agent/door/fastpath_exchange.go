@@ -68,7 +68,7 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 			if x.row != nil {
 				x.d.reportEngine(x.engine.ID, f.Err)
 			}
-			if x.row != nil && f.IsEngineError() {
+			if x.row != nil && f.IsEngineError(false) {
 				x.engine.Recent.Record(x.took, true)
 			}
 		}

@@ -201,7 +201,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 		f = d.blameSilence(e, session.Diagnose(ctx, err), p.req.Method)
 		if !p.clientFailed() {
 			d.reportEngine(e.ID, err)
-			if f.IsEngineError() && !c.WasClosed { // A request that fails twice is one error.
+			if f.IsEngineError(c.WasClosed) {
 				e.Recent.Record(took, true)
 			}
 		}

@@ -191,8 +191,17 @@ func (f *Failure) ForOwner() *Failure {
 }
 
 // IsEngineError reports whether an engine has received the request, and has failed to respond through no fault of the client or the agent.
-func (f *Failure) IsEngineError() bool {
-	return f.Sent && !f.Unread && !f.ClientGone && !errors.Is(f.Err, upstream.ErrEnded)
+// wasClosed means that the engine has closed an earlier connection on the same request.
+func (f *Failure) IsEngineError(wasClosed bool) bool {
+	if !f.Sent || f.Unread || f.ClientGone || errors.Is(f.Err, upstream.ErrEnded) {
+		return false
+	}
+
+	// A request that fails twice is one error. Closing an idle connection often resets it, so of two resets the second counts.
+	if upstream.WasReset(f.Err) {
+		return !f.Stale
+	}
+	return !wasClosed
 }
 
 // Outcome classifies a failure for the circuit breaker. It returns Unclear for failures that the client may have caused, for

@@ -262,7 +262,7 @@ func (a *Agent) buildAdmin(r *running) {
 		Node: n, Config: a.Config, Identity: a.certificate.Current, Network: o.Network, Advertise: a.advertise,
 		Cluster: r.backend.addrs.Cluster, SavesLibraries: cfg.SnapshotDir != "", DiskUsage: o.DiskUsage,
 		Door: r.backend.addrs.Door, Store: r.store, Engines: a.engines.All, Nodes: a.nodes, Calls: a.calls, License: licenseFacts,
-		Edges: r.door.Edges(),
+		Edges: r.door.Edges(), Circuit: r.door.Circuit,
 	})
 	r.examiner = exam
 	a.registry.MustRegister(exam.Gauges()...)

@@ -20,6 +20,13 @@ func (c *sharedCluster) detailsOf(name string, at *Node) api.Engine {
 	return l.Items[slices.IndexFunc(l.Items, func(e api.Engine) bool { return e.Name == name })]
 }
 
+// engineVerdict returns what a node's doctor says of the engine wiki.
+func engineVerdict(t *testing.T, at *Node) api.Verdict {
+	report, err := at.API().Doctor(t.Context())
+	testkit.OK(t, err)
+	return report.Checks[slices.IndexFunc(report.Checks, func(l api.Line) bool { return l.Check == "engine wiki" })].Verdict
+}
+
 func TestRequestsOfASharedServerAreAddedUpAndMissingNodesNamed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -79,6 +86,10 @@ func TestServerIsUnhealthyUntilEveryCircuitHasClosed(t *testing.T) {
 				if !isWarned(owner) || !isWarned(other) {
 					t.Fatalf("the warning about the circuit at %s has ended", door.Name)
 				}
+			}
+
+			if got := engineVerdict(t, door); got != api.VerdictFailed {
+				t.Errorf("the doctor of %s calls the server %s, want %s", door.Name, got, api.VerdictFailed)
 			}
 
 			// A new user must still be sent there, or the circuit could never close.

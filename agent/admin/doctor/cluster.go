@@ -276,10 +276,14 @@ func engines(f Facts) []api.Line {
 		if e.Err != "" {
 			l.Seen += ": " + strings.Join(strings.Fields(e.Err), " ")
 		}
-		bad := e.Health == peer.Dead || e.Health == peer.Unhealthy
-		out = append(out,
-			withVerdict(l, bad, e.Health != peer.Healthy,
-				"check that the engine is running; to repeat the agent's health probe, run: "+e.ProbeCommand))
+		next := "check that the engine is running; to repeat the agent's health probe, run: " + e.ProbeCommand
+		if e.IsTripped && e.Health == peer.Healthy {
+			l.Seen = "passes its probes at " + e.URL + ", but did not respond to several requests in a row"
+			next = "check the engine's log; usher engine list shows its errors"
+		}
+
+		bad := e.Health == peer.Dead || e.Health == peer.Unhealthy || e.IsTripped
+		out = append(out, withVerdict(l, bad, e.Health != peer.Healthy, next))
 		out = append(out, engineLoad(e)...)
 		out = append(out, engineAPI(e)...)
 		out = append(out, engineIsolation(e)...)

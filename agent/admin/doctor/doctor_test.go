@@ -189,6 +189,7 @@ func cases() []struct {
 		{"engine down", func(f *Facts) {
 			f.Engines[0].Health, f.Engines[0].Err = peer.Dead, "dial tcp 127.0.0.1:3838: connect:\nconnection refused"
 		}},
+		{"engine passes its probes but fails requests", func(f *Facts) { f.Engines[0].IsTripped = true }},
 		{"engine not probed", func(f *Facts) {
 			f.Engines[0] = Engine{Name: "shiny", URL: "http://127.0.0.1:3838", ProbeCommand: "curl -v --head http://127.0.0.1:3838/up"}
 		}},

@@ -229,6 +229,7 @@ type Engine struct {
 	Since        time.Time
 	Err          string // error from the last health probe
 	ProbeCommand string // a shell command that repeats the health probe
+	IsTripped    bool   // this node's circuit breaker for the engine is not closed
 
 	Driver      string // the driver that reports the load; empty if none does
 	Permille    int    // the load that the driver reports

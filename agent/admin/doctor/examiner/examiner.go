@@ -23,6 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/node"
@@ -63,6 +64,7 @@ type Config struct {
 	Door      string // listen address of the door
 	Store     *consensus.Store
 	Engines   func() []*engine.Engine
+	Circuit   func(engine string) circuit.Status
 	Nodes     Nodes
 	Edges     *edge.Dialer // nil if the door has no TLS
 	Calls     *rpc.Client
@@ -118,6 +120,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	engines := e.Engines() // Read the list once, because a reload of the configuration may change it.
 	f.Engines, f.Versions, f.License = engineFacts(engines), versionsOf(v), e.License(v, f.Now)
 	for i, en := range engines {
+		f.Engines[i].IsTripped = e.Circuit(en.Name()).State != circuit.Closed
 		all.Go(func() { f.Engines[i].API, f.Engines[i].APIErr = en.CheckDriver(local) })
 	}
 	all.Go(func() { f.Libraries = e.machine.Libraries(local, e.localReplicas(v)) })

@@ -190,19 +190,11 @@ type Responses struct {
 	Errors   int      `json:"errors"` // a status of 500 or higher, a timeout, or a connection that closed without a response
 	Median   Duration `json:"median"` // of the time until a response begins
 	P95      Duration `json:"p95"`
-	Missing  []Ref    `json:"missing,omitempty"` // the nodes that supplied no counts
+	Missing  []string `json:"missing,omitempty"` // the names of the nodes that supplied no counts
 }
 
 // IsKnown reports whether r has requests, or is complete without any. r may be nil.
 func (r *Responses) IsKnown() bool { return r != nil && (r.Requests > 0 || len(r.Missing) == 0) }
-
-// MissingNames returns the names of the nodes in Missing. r may be nil.
-func (r *Responses) MissingNames() (names []string) {
-	for i := 0; r != nil && i < len(r.Missing); i++ {
-		names = append(names, r.Missing[i].Name)
-	}
-	return names
-}
 
 // Values of Engine.Origin.
 const (

@@ -47,7 +47,7 @@ func TestRequestsOfASharedServerAreAddedUpAndMissingNodesNamed(t *testing.T) {
 
 		// The request that opened the second session went through the owner.
 		other.Crash()
-		if got := c.detailsOf("wiki", owner).Recent; got.Requests != 4 || !slices.Equal(got.MissingNames(), []string{other.Name}) {
+		if got := c.detailsOf("wiki", owner).Recent; got.Requests != 4 || !slices.Equal(got.Missing, []string{other.Name}) {
 			t.Errorf("without %s, the list has %+v, want 4 requests and that node as missing", other.Name, got)
 		}
 	})

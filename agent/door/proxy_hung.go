@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
@@ -85,7 +86,7 @@ func (d *Door) leaveIfHung(ctx context.Context, c session.Claim, r *request) *se
 
 	// With HTTP/1.1, a browser has six connections. If polls kept them all waiting, it could not even ask for the page. But a long
 	// computation may have just ended, so that the response to the agent's own request is about to arrive.
-	if r.isPoll() && pause(ctx, pollPatience) && isHung() {
+	if r.isPoll() && cadence.Sleep(ctx, pollPatience) == nil && isHung() {
 		return &session.Failure{Final: page.EngineTimeout}
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/door/affinity"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/placement/routes"
@@ -61,7 +62,7 @@ func (d *Door) handOverTraces(ctx context.Context) {
 	d.owner.RefreshTraces()
 	d.copier.Tick()
 	for d.copier.Busy() {
-		if !pause(ctx, 10*time.Millisecond) {
+		if cadence.Sleep(ctx, 10*time.Millisecond) != nil {
 			return
 		}
 	}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"net/http"
 	"slices"
-	"time"
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
@@ -57,7 +57,7 @@ func (x *exchange) take(ctx context.Context, step retry.Step, f *session.Failure
 	}
 	if step.Pause > 0 {
 		x.countWaiting(x.heldSize())
-		if !pause(ctx, step.Pause) {
+		if cadence.Sleep(ctx, step.Pause) != nil {
 			return &session.Failure{Route: f.Route, ClientGone: true, Err: context.Cause(ctx)}
 		}
 	}
@@ -166,15 +166,5 @@ func (x *exchange) checkOwner(ctx context.Context, f *session.Failure) {
 		case <-x.d.peers.Check(f.Route.Node()):
 		case <-ctx.Done():
 		}
-	}
-}
-
-// pause waits for d, and returns false if ctx is done first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -64,7 +64,7 @@ func addDetails(c *rest.Call, s overview.State, engines []api.Engine) {
 	for i := range engines {
 		e := &engines[i]
 		var counts []stats.Count
-		var missing []api.Ref
+		var missing []string
 		for _, route := range s.Routes().All(e.ID) {
 			n := rest.RefOf(s.View, route.Node())
 			l := engineIn(locals[n], e.Name)
@@ -76,13 +76,13 @@ func addDetails(c *rest.Call, s overview.State, engines []api.Engine) {
 			}
 
 			if l.Recent == nil {
-				missing = append(missing, n)
+				missing = append(missing, n.Name)
 			} else {
 				counts = append(counts, *l.Recent)
 			}
 		}
 		e.Recent = stats.Responses(counts...)
-		e.Recent.Missing = slices.SortedFunc(slices.Values(missing), rest.ByName)
+		e.Recent.Missing = slices.Sorted(slices.Values(missing))
 	}
 }
 

@@ -97,8 +97,8 @@ func (p *applicationPage) recentCells(r *api.Responses) []cell {
 	if r != nil && r.Requests > 0 {
 		cells[2].Text = p.Number(int(r.P95.D().Milliseconds())) + " ms"
 	}
-	if missing := r.MissingNames(); len(missing) > 0 {
-		cells[0].More = p.T("without %s", strings.Join(missing, ", "))
+	if r != nil && len(r.Missing) > 0 {
+		cells[0].More = p.T("without %s", strings.Join(r.Missing, ", "))
 	}
 	return cells
 }

@@ -408,7 +408,7 @@ func testRest() fakeAPI {
 		"GET /v1/users/ada":      ada,
 		"GET /v1/engines": api.List[api.Engine]{
 			Items: append(testNode("bi1", 41, 0, 0).Engines, api.Engine{Name: "qvs", Node: bi2, Recent: &api.Responses{
-				Requests: 1200, Errors: 7, P95: api.Duration(340 * time.Millisecond), Missing: []api.Ref{{Name: "bi3"}},
+				Requests: 1200, Errors: 7, P95: api.Duration(340 * time.Millisecond), Missing: []string{"bi3"},
 			}}),
 		},
 		"GET /v1/settings/export":            api.Settings{Settings: map[string]string{"log.level": "warn"}},

@@ -13,30 +13,24 @@ import (
 
 var errDropped = errors.New("the process closed the connection without a response")
 
-// deliveries is what the transport has done with one request.
-type deliveries struct {
-	count int
-	last  time.Time
-}
-
+// deliveriesKey is the context key for the times at which the transport has sent a request.
 type deliveriesKey struct{}
 
 // withDeliveries returns a copy of req to which allowDelivery applies.
 func withDeliveries(req *http.Request) *http.Request {
-	return req.WithContext(context.WithValue(req.Context(), deliveriesKey{}, new(deliveries)))
+	return req.WithContext(context.WithValue(req.Context(), deliveriesKey{}, new([]time.Time)))
 }
 
 // allowDelivery is an http.Transport.Proxy, which is the only hook that runs before each attempt and can refuse it.
 func allowDelivery(req *http.Request) (noProxy *url.URL, err error) {
-	d, isLimited := req.Context().Value(deliveriesKey{}).(*deliveries)
+	sent, isLimited := req.Context().Value(deliveriesKey{}).(*[]time.Time)
 	if !isLimited {
 		return noProxy, nil
 	}
 
-	if d.count > 1 || d.count == 1 && time.Since(d.last) >= time.Second {
+	*sent = append(*sent, time.Now())
+	if n := len(*sent); n > 2 || n == 2 && time.Since((*sent)[0]) >= time.Second {
 		err = errDropped
 	}
-	d.count++
-	d.last = time.Now()
 	return noProxy, err
 }

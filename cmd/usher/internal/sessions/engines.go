@@ -51,11 +51,12 @@ func engineList(c *command.Call) error {
 			if e.Shared {
 				node = "via " + node
 			}
+			recent := cmp.Or(e.Recent, &api.Responses{Missing: []string{e.Node.Name}})
 			rows = append(rows, slices.Concat(
 				[]string{e.Name, node, e.Application, health, output.Load(e.Usage), fmt.Sprint(e.Sessions)},
-				recentColumns(e.Recent), []string{e.Origin, e.URL, e.Error},
+				recentColumns(recent), []string{e.Origin, e.URL, e.Error},
 			))
-			missing = append(missing, e.Recent.MissingNames()...)
+			missing = append(missing, recent.Missing...)
 		}
 		if len(rows) == 0 {
 			o.Line("there is no such engine; add one with usher application add NAME --host HOST --engine URL")

@@ -15,15 +15,15 @@ import (
 
 // directoryOf combines the configured nodes in the state with their live status from gossip.
 func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) *peers.Directory {
+	site, nodes, stuck := v.Node(self).Site(), v.Nodes(), v.StuckNodes()
 	d := &peers.Directory{
-		Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(),
+		Nodes: make(map[peer.ID]peers.NodeInfo, len(nodes)), Documents: map[peer.EngineID][]string{}, Revision: v.Revision(),
 		Stale: v.Cached(), Builtin: map[peer.EngineID]bool{},
 	}
 	wishes := map[peer.EngineID]*fsm.EngineWish{}
 	for _, w := range v.EngineWishes() {
 		wishes[w.ID] = w
 	}
-	site, nodes, stuck := v.Node(self).Site(), v.Nodes(), v.StuckNodes()
 	shared, gossip := v.SharedEngines(), func(id peer.ID) peer.Peer { return gossipOf(members, id, self) }
 	d.Routes = routes.Build(shared, nodes, gossip)
 	// replaced holds the replaced nodes by the revision of their last change. One command changes both a node and its replacement,

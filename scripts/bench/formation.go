@@ -39,6 +39,7 @@ type crowd struct {
 // formTimes holds the seconds that each trial took, or infinity if it did not finish within formLimit.
 type formTimes struct {
 	formed, restarted []float64
+	cpu               []float64    // of all agents, from their start until the cluster is calm
 	commands          [2][]float64 // the milliseconds of each run of crowd.commands
 }
 
@@ -89,6 +90,10 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 	}
 	row("formed", ours.formed, theirs.formed, other.formed, 1.5)
 	row("calm after a restart", ours.restarted, theirs.restarted, other.restarted, 2)
+	if ours.cpu != nil && other.cpu != nil {
+		const name = "formed and calm, CPU time, "
+		table.Rows = append(table.Rows, spread(name+"usher", "%.1f", ours.cpu), spread(name+"the other build", "%.1f", other.cpu))
+	}
 
 	queries := report.Table{Left: 1, Head: []string{"milliseconds for", "median", "least", "most"}}
 	for i, name := range []string{"usher members", "usher status --check"} {
@@ -184,7 +189,9 @@ func (s *scaling) trial(ctx context.Context, product string, c crowd, times *for
 		return false, ctx.Err()
 	}
 	await("calm", c.checkCalm)
-	if err := cmp.Or(c.timeCommands(ctx, times), killAll(ctx, c.processes)); err != nil {
+	cpu, err := cluster.CPUTime(ctx, c.pids()...)
+	times.cpu = append(times.cpu, cpu.Seconds())
+	if err := cmp.Or(err, c.timeCommands(ctx, times), killAll(ctx, c.processes)); err != nil {
 		return false, err
 	}
 	began = time.Now()
@@ -226,12 +233,16 @@ func (c crowd) checkFormed(ctx context.Context, n int) error {
 	return c.write(n-1, 1)
 }
 
+func (c crowd) pids() (all []int) {
+	for _, p := range c.processes {
+		all = append(all, p.PID())
+	}
+	return all
+}
+
 // checkCalm returns nil if all agents together use less than one core, and have formed a cluster.
 func (c crowd) checkCalm(ctx context.Context) error {
-	var pids []int
-	for _, p := range c.processes {
-		pids = append(pids, p.PID())
-	}
+	pids := c.pids()
 	from, err := markAfter(ctx, 0, pids)
 	if err != nil {
 		return err

@@ -113,7 +113,7 @@ func messagesIn(packet []byte) [][]byte {
 		return [][]byte{packet}
 	}
 	head := min(2+2*int(packet[1]), len(packet))
-	var all [][]byte
+	all := make([][]byte, 0, packet[1])
 	for lengths, rest := packet[2:head], packet[head:]; len(lengths) >= 2; lengths = lengths[2:] {
 		n := int(binary.BigEndian.Uint16(lengths))
 		if n == 0 || n > len(rest) {

@@ -3,7 +3,7 @@ package membership
 import (
 	"cmp"
 	"slices"
-	"strings"
+	"sort"
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -30,7 +30,15 @@ const (
 // one entry per node, the highest boot wins, and a node that is no longer seen has
 // failed, unless it had left. loads returns the last report of one boot.
 func merge(last, seen []peer.Peer, loads func(peer.ID, uint64) peer.Load, now time.Time) []peer.Peer {
-	all := newestBoots(append(slices.Clone(seen), markMissing(last)...))
+	all := markMissing(last)
+	for _, p := range seen {
+		if i, known := indexOf(all, p.ID); !known {
+			all = slices.Insert(all, i, p)
+		} else if p.Boot >= all[i].Boot {
+			all[i] = p
+		}
+	}
+
 	nodes := 0
 	for _, p := range all {
 		if p.Status != peer.StatusLeft {
@@ -96,19 +104,14 @@ func markMissing(last []peer.Peer) []peer.Peer {
 	return faded
 }
 
-// newestBoots keeps the highest boot of each node, and the first entry among equals.
-func newestBoots(all []peer.Peer) []peer.Peer {
-	slices.SortStableFunc(all, func(a, b peer.Peer) int {
-		return cmp.Or(strings.Compare(string(a.ID), string(b.ID)), cmp.Compare(b.Boot, a.Boot))
-	})
-	return slices.CompactFunc(all, func(a, b peer.Peer) bool { return a.ID == b.ID })
+// indexOf returns where a node is, or would be, in a sorted list. Unlike slices.BinarySearchFunc, it copies no entry, which is large.
+func indexOf(peers []peer.Peer, id peer.ID) (int, bool) {
+	return sort.Find(len(peers), func(i int) int { return cmp.Compare(id, peers[i].ID) })
 }
 
 // findPeer looks a node up in a sorted list.
 func findPeer(peers []peer.Peer, id peer.ID) (peer.Peer, bool) {
-	i, ok := slices.BinarySearchFunc(peers, id, func(p peer.Peer, id peer.ID) int {
-		return strings.Compare(string(p.ID), string(id))
-	})
+	i, ok := indexOf(peers, id)
 	if !ok {
 		return peer.Peer{}, false
 	}

@@ -10,9 +10,9 @@ import (
 // An agent's heap is usually a few megabytes. With Go's default, which lets it grow by its own size, a busy agent would collect it
 // dozens of times a second. A fixed higher GOGC would instead double the memory of an idle agent.
 const (
-	maxExtraHeap = 16 << 20        // bytes by which a small heap may grow between two collections under load
-	gcInterval   = 4 * time.Second // the time between collections that the extra heap aims for
-	rateWindow   = time.Second     // a shorter burst of allocations, such as the agent's start, does not count as load
+	maxExtraHeap = 16 << 20         // bytes by which a small heap may grow between two collections under load
+	gcInterval   = 10 * time.Second // the time between collections that the extra heap aims for
+	rateWindow   = time.Second      // a shorter burst of allocations, such as the agent's start, does not count as load
 )
 
 // An idle agent would not collect again for two minutes, and would keep the memory of its last busy moment for longer than that.

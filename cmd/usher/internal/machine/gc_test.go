@@ -18,7 +18,7 @@ func TestGCTargetIsRaisedOnlyForASmallHeapUnderLoad(t *testing.T) {
 	}{
 		{"the start", 50 * time.Millisecond, 10 * mib, 4 * mib, 100},
 		{"idle", time.Minute, 4 * mib, 4 * mib, 100},
-		{"light load", 2 * time.Second, 4 * mib, 4 * mib, 200},
+		{"light load", 5 * time.Second, 4 * mib, 4 * mib, 200},
 		{"heavy load", time.Second, 200 * mib, 4 * mib, 400},
 		{"a slightly smaller heap", time.Second, 200 * mib, 4*mib - 100_000, 400},
 		{"a large heap within the same window", 10 * time.Millisecond, 64 * mib, 64 * mib, 100},
@@ -45,7 +45,7 @@ func TestIdleAgentReleasesItsMemoryOnceAndReactsToNewLoad(t *testing.T) {
 		checksAgain       bool
 	}{
 		{"a collection under load", p.adjust, time.Second, 200 * mib, 400, 0, true},
-		{"a check that includes the end of the load", p.checkIdle, idleAfter, 10 * mib, 100, 0, true},
+		{"a check that includes the end of the load", p.checkIdle, idleAfter, 5 * mib, 100, 0, true},
 		{"a check without load", p.checkIdle, idleAfter, mib, idlePercent, 1, false},
 		{"an idle collection", p.adjust, time.Minute, 2 * mib, idlePercent, 1, false},
 		{"the start of a burst", p.adjust, 10 * time.Millisecond, 2 * mib, 100, 1, true},

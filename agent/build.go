@@ -170,7 +170,7 @@ func (a *Agent) openDoor(r *running) (err error) {
 	r.seats = seats.New(seats.Config{
 		Self: n.Self, View: n.View, Current: func() bool { return isClosed(ready) && r.store.Status().Quorum() }, Read: r.store.Read,
 		Apply:    func(ctx context.Context, c fsm.Command) error { _, err := n.Propose(ctx, c); return err },
-		Sessions: func() []seats.Session { return seatedSessions(r.door, n.View()) },
+		Sessions: func(to []seats.Session) []seats.Session { return seatedSessions(to, r.door, n.View()) },
 		Open:     func(id fsm.SessionID) bool { return r.door.HasSession(session.ID(id)) },
 		End:      func(id fsm.SessionID) { r.door.CloseSession(session.ID(id), ending.NoPass) },
 		Now:      n.Now, Log: logs.For(n.Log, "seats"), Registerer: a.registry,

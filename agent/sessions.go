@@ -63,9 +63,8 @@ func seatMember(ctx context.Context, n *node.Node, m signin.Membership) error {
 	return err
 }
 
-// seatedSessions returns the door's sessions that use seats.
-func seatedSessions(d *door.Door, v fsm.View) []seats.Session {
-	var out []seats.Session
+// seatedSessions appends the door's sessions that use seats.
+func seatedSessions(out []seats.Session, d *door.Door, v fsm.View) []seats.Session {
 	names, takesSeats := document.NamesIn(v), map[peer.EngineID]bool{}
 	d.EachSession(func(s session.Info) {
 		if _, isKnown := takesSeats[s.Engine]; !isKnown {

@@ -51,6 +51,11 @@ var (
 // TraitsOf returns a text that is equal for two nodes only if no rule can need one of them instead of the other.
 func TraitsOf(n *fsm.Node, rules []*fsm.Rule) (traits string) {
 	for _, r := range rules {
+		// This runs every second, and the regular expression costs far more than this test.
+		if !strings.Contains(r.Condition, "node") && !strings.Contains(r.Condition, "engine.id") {
+			continue
+		}
+
 		for _, operand := range nodeOperands.FindAllString(r.Condition, -1) {
 			switch {
 			case operand == "node.tags":

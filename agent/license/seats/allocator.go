@@ -26,6 +26,8 @@ type Session struct {
 	Seen     time.Time       // time of the last request
 	Busy     bool            // a request or a WebSocket is open
 	Siblings []fsm.SessionID // the other sessions of the same browser at the time when this one opens
+
+	seat *fsm.Seat // set only by reconcile
 }
 
 // Config is the configuration of an Allocator; only Registerer is optional.
@@ -39,8 +41,8 @@ type Config struct {
 	// Apply applies a command of this node. An error other than *fsm.Error means that the cluster
 	// could not be reached, or that the outcome is not known.
 	Apply func(context.Context, fsm.Command) error
-	// Sessions returns this node's open sessions. Open reports whether a session is open, and End closes it.
-	Sessions func() []Session
+	// Sessions appends this node's open sessions. Open reports whether a session is open, and End closes it.
+	Sessions func(to []Session) []Session
 	Open     func(fsm.SessionID) bool
 	End      func(fsm.SessionID)
 
@@ -76,6 +78,7 @@ type Allocator struct {
 	orphans map[fsm.SessionID]time.Time // seats without a session
 	strays  map[fsm.SessionID]time.Time // sessions whose seat is at another node
 	fetched map[fsm.SessionID]bool      // sessions whose seat this node has already moved here once
+	open    []Session                   // reconcile's buffer, whose garbage would otherwise keep an idle agent collecting
 }
 
 // New returns an Allocator. The caller must call Run, which does its background work.
@@ -272,12 +275,12 @@ func sameMachine(a, b string) bool {
 }
 
 // followSessions moves named seats to the addresses that their sessions have moved to.
-func (a *Allocator) followSessions(ctx context.Context, v fsm.View, open map[fsm.SessionID]Session) {
+func (a *Allocator) followSessions(ctx context.Context, v fsm.View, open []Session) {
 	if !fsm.LicenseOneMachine.In(v) {
 		return
 	}
-	for id, s := range open {
-		seat := v.Seat(id)
+	for _, s := range open {
+		seat := s.seat
 		if seat == nil || seat.Kind != fsm.SeatNamed || seat.Node != a.cfg.Self || s.Machine == "" || sameMachine(seat.Machine, s.Machine) {
 			continue
 		}

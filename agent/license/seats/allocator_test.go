@@ -158,7 +158,7 @@ func (h *testCluster) start(id peer.ID) *testNode {
 			}
 			return h.wait(ctx)
 		},
-		Sessions: func() []Session {
+		Sessions: func([]Session) []Session {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			v := h.state.View()
@@ -685,4 +685,15 @@ func TestSeatSettlesOnOneNodeIfSessionHasOpenSocketsOnTwo(t *testing.T) {
 			t.Errorf("the seat's revision was %d, then %d, then %d; want changes only in the first minute", before, settled, now)
 		}
 	})
+}
+
+func TestReconcilePausesLongerForManySessionsUnlessPassesAreInUse(t *testing.T) {
+	for _, c := range []struct {
+		sessions, passes int
+		want             time.Duration
+	}{{0, 0, 5 * time.Second}, {20_000, 0, 20 * time.Second}, {200_000, 0, 30 * time.Second}, {20_000, 1, 5 * time.Second}} {
+		if got := reconcilePause(c.sessions, c.passes); got != c.want {
+			t.Errorf("reconcilePause(%d, %d) = %v, want %v", c.sessions, c.passes, got, c.want)
+		}
+	}
 }

@@ -28,6 +28,15 @@ const (
 	sendTimeout       = 10 * time.Second
 )
 
+// reconcilePause returns the time between two calls of reconcile, which visits every session. Beyond 5,000 sessions it grows, so that
+// the share of CPU time does not. It stays well below activeWithin, and short if usage passes are in use, which must be renewed in time.
+func reconcilePause(sessions, passes int) time.Duration {
+	if passes > 0 {
+		return reconcileInterval
+	}
+	return min(max(reconcileInterval, time.Duration(sessions)*time.Millisecond), activeWithin/2)
+}
+
 // SessionEnded queues the report that a session has ended; unused means that it never started. It
 // does not block.
 func (a *Allocator) SessionEnded(id fsm.SessionID, unused bool) {
@@ -67,7 +76,7 @@ func (a *Allocator) Run(ctx context.Context) error {
 			if err := a.renewLease(ctx, v); err != nil && ctx.Err() == nil {
 				a.cfg.Log.Debug().Err(err).Msg("no seats can be leased now")
 			}
-			if now := a.cfg.Now(); now.Sub(settled) >= reconcileInterval {
+			if now := a.cfg.Now(); now.Sub(settled) >= reconcilePause(len(a.open), v.SeatCount(a.now()).Usage) {
 				a.reconcile(ctx)
 				settled = now
 			}
@@ -139,19 +148,26 @@ func sendInBatches[T any](all *[]T, send func([]T) error) error {
 // timeout, or immediately if the engine now belongs to an application that needs no seats. It also handles sessions without a seat,
 // sessions whose seat is on another node, and expired usage passes.
 func (a *Allocator) reconcile(ctx context.Context) {
-	open := map[fsm.SessionID]Session{}
-	for _, s := range a.cfg.Sessions() {
-		open[s.ID] = s
+	open := a.cfg.Sessions(a.open[:0])
+	a.open = open
+	byID := make(map[fsm.SessionID]*Session, len(open))
+	for i := range open {
+		byID[open[i].ID] = &open[i]
 	}
+
 	v := a.cfg.View() // Read the view after the sessions, so that it has their seats: a session gets its seat before it opens.
 	now, applications, limited := a.cfg.Now(), v.Applications(), v.SeatsLimited()
 	empty := map[fsm.SessionID]time.Time{}
 	var passes []*fsm.Seat
 	for seat := range v.Seats() {
+		s := byID[seat.Session]
+		if s != nil {
+			s.seat = seat
+		}
 		if seat.Node != a.cfg.Self {
 			continue
 		}
-		if _, ok := open[seat.Session]; ok {
+		if s != nil {
 			if limited && v.PassEnds(seat, fsm.StampOf(now)) {
 				passes = append(passes, seat)
 			}
@@ -168,12 +184,16 @@ func (a *Allocator) reconcile(ctx context.Context) {
 		empty[seat.Session] = since
 	}
 	a.orphans = empty
-	a.fetchSeats(v, open)
+
+	a.fetchSeats(open)
+	maps.DeleteFunc(a.fetched, func(id fsm.SessionID, _ bool) bool { return byID[id] == nil })
+
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout) // Work that is not finished in time is left for the next call.
 	defer cancel()
 	a.renewPasses(ctx, passes)
 	if limited {
 		a.requestSeats(ctx, v, open)
+		a.endLeases(byID)
 		a.followSessions(ctx, v, open)
 	}
 }
@@ -182,24 +202,23 @@ func (a *Allocator) reconcile(ctx context.Context) {
 // used here since the mismatch was first noticed. After a partition, two nodes may have the same session open and their reports can
 // arrive in any order, so only actual use shows where the user is. Both nodes may also hold a WebSocket, so an open connection alone
 // moves a seat only once.
-func (a *Allocator) fetchSeats(v fsm.View, open map[fsm.SessionID]Session) {
+func (a *Allocator) fetchSeats(open []Session) {
 	strays := map[fsm.SessionID]time.Time{}
-	for id, s := range open {
-		if seat := v.Seat(id); seat == nil || seat.Node == a.cfg.Self {
+	for _, s := range open {
+		if s.seat == nil || s.seat.Node == a.cfg.Self {
 			continue
 		}
-		switch since, ok := a.strays[id]; {
+		switch since, ok := a.strays[s.ID]; {
 		case !ok:
-			strays[id] = a.cfg.Now()
-		case s.Seen.After(since), s.Busy && !a.fetched[id]:
-			a.fetched[id] = true
+			strays[s.ID] = a.cfg.Now()
+		case s.Seen.After(since), s.Busy && !a.fetched[s.ID]:
+			a.fetched[s.ID] = true
 			a.reportMove(s)
 		default:
-			strays[id] = since
+			strays[s.ID] = since
 		}
 	}
 	a.strays = strays
-	maps.DeleteFunc(a.fetched, func(id fsm.SessionID, _ bool) bool { _, here := open[id]; return !here })
 }
 
 // renewPasses gets the next usage pass for sessions that continue, and closes those for which there
@@ -220,12 +239,12 @@ const (
 )
 
 // requestSeats requests seats for active sessions without one.
-func (a *Allocator) requestSeats(ctx context.Context, v fsm.View, open map[fsm.SessionID]Session) {
+func (a *Allocator) requestSeats(ctx context.Context, v fsm.View, open []Session) {
 	var wg sync.WaitGroup
 	places := make(chan struct{}, maxParallel)
 	without := 0
-	for id, s := range open {
-		if v.Seat(id) != nil || !s.Busy && a.cfg.Now().Sub(s.Seen) > activeWithin {
+	for _, s := range open {
+		if s.seat != nil || !s.Busy && a.cfg.Now().Sub(s.Seen) > activeWithin {
 			continue
 		}
 		if a.refusalIn(v, s) != nil {
@@ -242,12 +261,13 @@ func (a *Allocator) requestSeats(ctx context.Context, v fsm.View, open map[fsm.S
 	}
 	wg.Wait()
 	a.metrics.without.Set(float64(without))
+}
+
+// endLeases frees the leased seats of the sessions that have ended, or whose seat the state has by now.
+func (a *Allocator) endLeases(open map[fsm.SessionID]*Session) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	maps.DeleteFunc(a.lease.used, func(id fsm.SessionID, _ bool) bool {
-		_, here := open[id]
-		return !here || v.Seat(id) != nil // The session no longer uses the lease once it has ended, or once the state has its seat.
-	})
+	maps.DeleteFunc(a.lease.used, func(id fsm.SessionID, _ bool) bool { return open[id] == nil || open[id].seat != nil })
 }
 
 // reclaimAfter is how long the seats of a lost node are kept for sessions that are held or move to other nodes. The setting
@@ -259,13 +279,28 @@ const reclaimAfter = 5 * time.Minute
 func (a *Allocator) Reclaim(ctx context.Context, gone func(peer.ID) (time.Time, bool)) error {
 	t := time.NewTicker(reconcileInterval)
 	defer t.Stop()
+
+	var byNode map[peer.ID][]fsm.SessionID
+	var readAt uint64 // the last change of a seat that byNode includes
 	for {
 		select {
 		case <-t.C:
 		case <-ctx.Done():
 			return nil
 		}
-		for node, ids := range a.seatsOfLostNodes(gone) {
+
+		if v := a.cfg.View(); v.LastChange(fsm.InSeats) != readAt {
+			byNode, readAt = map[peer.ID][]fsm.SessionID{}, v.LastChange(fsm.InSeats)
+			for seat := range v.Seats() {
+				byNode[seat.Node] = append(byNode[seat.Node], seat.Session)
+			}
+		}
+
+		for node, ids := range byNode {
+			if since, isGone := gone(node); !isGone || a.cfg.Now().Sub(since) < reclaimAfter {
+				continue
+			}
+
 			err := sendInBatches(&ids, func(part []fsm.SessionID) error {
 				return a.cfg.Apply(ctx, &fsm.LeaveSeats{Node: node, Sessions: part})
 			})
@@ -274,21 +309,4 @@ func (a *Allocator) Reclaim(ctx context.Context, gone func(peer.ID) (time.Time, 
 			}
 		}
 	}
-}
-
-// seatsOfLostNodes returns, by node, the sessions with seats on nodes that have been lost for at least reclaimAfter.
-func (a *Allocator) seatsOfLostNodes(gone func(peer.ID) (time.Time, bool)) map[peer.ID][]fsm.SessionID {
-	out, lost, now := map[peer.ID][]fsm.SessionID{}, map[peer.ID]bool{}, a.cfg.Now()
-	for seat := range a.cfg.View().Seats() {
-		over, known := lost[seat.Node]
-		if !known {
-			since, ok := gone(seat.Node)
-			over = ok && now.Sub(since) >= reclaimAfter
-			lost[seat.Node] = over
-		}
-		if over {
-			out[seat.Node] = append(out[seat.Node], seat.Session)
-		}
-	}
-	return out
 }

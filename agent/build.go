@@ -295,7 +295,7 @@ func (a *Agent) buildAdmin(r *running) {
 		TaskGroup: func(v fsm.View, t *fsm.Task) *api.DirectGroup {
 			return scheduler.GroupOf(v, gossip.Peers(), projected.TaskRules(), n.Now(), t)
 		},
-		TaskRules: projected.TaskRules, UsableRules: projected.UsableRules,
+		TaskRules: projected.TaskRules, RulesLeftEmpty: projected.RulesLeftEmpty,
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
 		SessionsFrom:    r.backend.sessionsFrom,
 		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,

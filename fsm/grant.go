@@ -71,6 +71,11 @@ func (v View) Grant(name string) *Grant { return get[*Grant](v.txn, tableGrants,
 // Grants returns all grants, sorted by name.
 func (v View) Grants() []*Grant { return grantsIn(v.txn) }
 
+// GrantsOf returns the grants of one application, sorted by name.
+func (v View) GrantsOf(application string) []*Grant {
+	return slices.Collect(scan[*Grant](v.txn, tableGrants, indexOwner, application))
+}
+
 func grantsIn(txn *memdb.Txn) []*Grant { return all[*Grant](txn, tableGrants) }
 
 // Access returns the effective sign_in.access of an application, which is nil for the default one. Applications inherit the

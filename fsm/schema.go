@@ -92,6 +92,7 @@ const (
 	indexFailed  = "failed"  // occurrences that failed
 	indexAfter   = "after"   // tasks by their upstream tasks
 	indexCommand = "command" // results by the command's ID
+	indexOwner   = "owner"   // grants by application
 	indexChanged = "changed" // files by library and the revision of the present version
 )
 
@@ -287,6 +288,9 @@ func schema() *memdb.DBSchema {
 			f := r.(*File)
 			return append(append(bigEndian(f.Library), bigEndian(f.Modified)...), f.Path...), true
 		}},
+	}
+	s.Tables[tableGrants].Indexes[indexOwner] = &memdb.IndexSchema{
+		Name: indexOwner, Indexer: keyIndex{func(r any) ([]byte, bool) { return []byte(r.(*Grant).Application), true }},
 	}
 	s.Tables[tableKeyed].Indexes[indexCommand] = &memdb.IndexSchema{
 		Name: indexCommand, Unique: true,

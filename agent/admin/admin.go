@@ -99,8 +99,8 @@ type Config struct {
 	TaskGroup func(v fsm.View, t *fsm.Task) *api.DirectGroup
 	// TaskRules returns the function that evaluates the rules for running tasks, or nil if there are no such rules.
 	TaskRules func() scheduler.BlockingRule
-	// UsableRules returns the names of the rules for opening documents that allow an engine of one of the nodes.
-	UsableRules func(v fsm.View, nodes []*fsm.Node) []string
+	// RulesLeftEmpty returns the names of the rules for opening documents that allow an engine of the nodes before, but none of those after.
+	RulesLeftEmpty func(v fsm.View, before, after []*fsm.Node) []string
 	// DescribeSession adds the seat, the door and the placement reason to a local session. It is called only for sessions that
 	// appear in a response.
 	DescribeSession func(*api.Session)
@@ -256,7 +256,7 @@ func New(cfg Config) *Server {
 		AppData: cfg.AppData, PageLife: cfg.PageLife,
 	}
 	accessDeps.Documents = sessionDeps.DocumentKeys
-	removals := removal.Checker{Overview: summary, Files: cfg.Files, TaskRules: cfg.TaskRules, UsableRules: cfg.UsableRules}
+	removals := removal.Checker{Overview: summary, Files: cfg.Files, TaskRules: cfg.TaskRules, RulesLeftEmpty: cfg.RulesLeftEmpty}
 	routes := slices.Concat(
 		summary.Routes(),
 		notifier.Routes(),

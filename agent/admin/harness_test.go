@@ -121,7 +121,7 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 		HostProblems:        func(fsm.View, *fsm.Application) []string { return nil },
 		WaitReason:          func(fsm.View, *fsm.Task, *fsm.Occurrence) string { return "" },
 		TaskRules:           func() scheduler.BlockingRule { return nil },
-		UsableRules:         func(fsm.View, []*fsm.Node) []string { return nil },
+		RulesLeftEmpty:      func(_ fsm.View, _, _ []*fsm.Node) []string { return nil },
 		TaskPlaces:          func(fsm.View, *fsm.Task) []fsm.Place { return nil },
 		TaskGroup:           func(fsm.View, *fsm.Task) *api.DirectGroup { return nil },
 		Output:              func(uint64, int64) (api.OutputPage, error) { return api.OutputPage{}, fs.ErrNotExist },

@@ -42,7 +42,7 @@ func AccessTo(v fsm.View, a *fsm.Application) (*Access, error) {
 		set.SignIn = signInOf(v, a)
 	}
 	if v.Access(a) == fsm.AccessGranted {
-		set.Grants = grant.New(v.Grants(), name, GrantNames(v))
+		set.Grants = grant.New(v.GrantsOf(name), name, GrantNames(v))
 	}
 	bySetting := closed || usesForwardAuth(v) || len(set.AllowNetworks) > 0
 	return &Access{

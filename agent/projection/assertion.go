@@ -44,7 +44,7 @@ func (p *Projection) assertionSettings(v fsm.View, application string) door.Asse
 		s = s.Lasting()
 	}
 	if c.TellsGroups() { // Engines derive roles from groups, so pass only those that an operator has named for this application.
-		own := grant.Groups(slices.DeleteFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application != application }))
+		own := grant.Groups(v.GrantsOf(application))
 		for _, name := range fsm.EngineIdentityGroups.In(v) {
 			own[grant.Group(name)] = true
 		}

@@ -175,25 +175,28 @@ func (p *Projection) TestRule(t api.RuleTest) (fits bool, engines []api.RuleTest
 	return fits, engines
 }
 
-// UsableRules returns the names of the rules for opening documents that allow an engine of one of the nodes. A rule's pattern stands in
-// for its documents, and the user is anonymous.
-func (p *Projection) UsableRules(v fsm.View, nodes []*fsm.Node) (names []string) {
-	var all []placement.Candidate
+// enginesOf returns the nodes' engines, without their load.
+func (p *Projection) enginesOf(nodes []*fsm.Node) (all []placement.Candidate) {
 	members := p.gossip.Peers()
 	for _, n := range nodes {
 		for _, engine := range n.Engines {
 			all = append(all, candidateOf(n, gossipOf(members, n.ID, p.Self), peer.EngineLoad{Name: engine}, "", ""))
 		}
 	}
+	return all
+}
 
-	spelling := document.NamesIn(v)
+// RulesLeftEmpty returns the names of the rules for opening documents that allow an engine of the nodes before, but none of those
+// after. A rule's pattern stands in for its documents, and the user is anonymous.
+func (p *Projection) RulesLeftEmpty(v fsm.View, before, after []*fsm.Node) (names []string) {
+	had, left, spelling := p.enginesOf(before), p.enginesOf(after), document.NamesIn(v)
 	for _, r := range v.Rules() {
 		ruling := newRules([]rules.Rule{{Name: r.Name, Resource: "*", Condition: r.Condition}}, spelling).For("")
 		allows := func(c placement.Candidate) bool {
 			by, _ := ruling.Allows(targetOf(balancer.FilterRequest{Document: spelling.Key(r.Resource)}, &c, p.leader()))
 			return by == ""
 		}
-		if r.Action == fsm.RuleOpen && slices.ContainsFunc(all, allows) {
+		if r.Action == fsm.RuleOpen && !slices.ContainsFunc(left, allows) && slices.ContainsFunc(had, allows) {
 			names = append(names, r.Name)
 		}
 	}

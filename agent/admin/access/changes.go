@@ -39,7 +39,7 @@ func Changes(before, after fsm.View, application string) []api.AccessChange {
 // changedPlaces returns the patterns of the grants that differ between two states.
 func changedPlaces(before, after fsm.View, application string) map[grant.Place]bool {
 	out := map[grant.Place]bool{}
-	for _, g := range slices.Concat(grantsOf(before, application), grantsOf(after, application)) {
+	for _, g := range slices.Concat(before.GrantsOf(application), after.GrantsOf(application)) {
 		old, next := before.Grant(g.Name), after.Grant(g.Name)
 		isInBoth := old != nil && next != nil
 		isKept := isInBoth && old.Application == next.Application && grant.PlaceOf(old) == grant.PlaceOf(next)

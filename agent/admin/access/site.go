@@ -2,7 +2,6 @@ package access
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 	"sync"
 
@@ -35,13 +34,9 @@ func siteOf(v fsm.View, application string, stored fsm.View) *site {
 		return nil
 	}
 	return &site{
-		Site: doors, v: v.For(a), app: a, grants: grantsOf(v, application),
+		Site: doors, v: v.For(a), app: a, grants: v.GrantsOf(application),
 		apps: sync.OnceValue(func() []string { return files.AppNames(stored) }),
 	}
-}
-
-func grantsOf(v fsm.View, application string) []*fsm.Grant {
-	return slices.DeleteFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application != application })
 }
 
 // visit is an example request to a site, together with the door's reading of it.

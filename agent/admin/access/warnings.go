@@ -92,7 +92,7 @@ func GrantWarnings(before, after fsm.View, application string) (out []string) {
 
 // UselessGrants returns the distinct reasons for which grants of an application have no effect.
 func UselessGrants(v fsm.View, application string) (reasons []string) {
-	grants := grantsOf(v, application)
+	grants := v.GrantsOf(application)
 	if len(grants) == 0 {
 		return nil
 	}
@@ -185,7 +185,7 @@ const SettingAccess = "sign_in.access"
 
 // GrantAdvice returns advice for an application whose grants give no user access.
 func GrantAdvice(v fsm.View, a *fsm.Application) string {
-	if len(grantsOf(v, fsm.ApplicationName(a))) > 0 {
+	if len(v.GrantsOf(fsm.ApplicationName(a))) > 0 {
 		return "set user.source so that the door can identify users: see " + signInPage
 	}
 	if a == nil {
@@ -201,7 +201,7 @@ const signInPage = "docs/serve/sign-in.md"
 func grantActions(v fsm.View, a *fsm.Application) []api.Action {
 	name := fsm.ApplicationName(a)
 	switch {
-	case len(grantsOf(v, name)) > 0:
+	case len(v.GrantsOf(name)) > 0:
 		return []api.Action{{Page: signInPage}}
 	case a == nil:
 		return []api.Action{{Command: "grant add"}, {Command: "setting set", Name: SettingAccess}}

@@ -189,9 +189,7 @@ func removeLibrary(p *planner, name string) error {
 // that omits the setting keeps the value granted, and an export includes the setting wherever there are grants.
 const signInAccess = string(fsm.SignInAccess)
 
-func hasGrants(v fsm.View, application string) bool {
-	return slices.ContainsFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application == application })
-}
+func hasGrants(v fsm.View, application string) bool { return len(v.GrantsOf(application)) > 0 }
 
 func settingNames(v fsm.View) (out []string) {
 	for _, s := range fsm.Schema() {

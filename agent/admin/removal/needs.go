@@ -24,9 +24,7 @@ func (k Checker) needs(ch change) (out []string) {
 		out = append(out, "no node will be able to run these tasks: "+excerpt.List(tasks, maxNamed, ", "))
 	}
 
-	remaining := k.UsableRules(ch.after, ch.nodes)
-	rules := slices.DeleteFunc(k.UsableRules(ch.after, nodes), func(name string) bool { return slices.Contains(remaining, name) })
-	if len(rules) > 0 {
+	if rules := k.RulesLeftEmpty(ch.after, nodes, ch.nodes); len(rules) > 0 {
 		out = append(out, "these rules will allow no engine, so new sessions of their documents will be refused: "+
 			excerpt.List(rules, maxNamed, ", "))
 	}

@@ -18,10 +18,10 @@ import (
 
 // Checker predicts the losses of a change. All fields are required, and admin.Config describes those that the agent provides.
 type Checker struct {
-	Overview    *overview.Service
-	Files       Files
-	TaskRules   func() scheduler.BlockingRule
-	UsableRules func(fsm.View, []*fsm.Node) []string
+	Overview       *overview.Service
+	Files          Files
+	TaskRules      func() scheduler.BlockingRule
+	RulesLeftEmpty func(v fsm.View, before, after []*fsm.Node) []string
 }
 
 // Files gives access to this node's library replicas.

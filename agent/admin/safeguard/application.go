@@ -48,10 +48,8 @@ func (t Trial) isCertified(host string) bool {
 // removal says what an application's removal deletes and leaves behind.
 func (t Trial) removal(application string) (out []api.Caution) {
 	var grants []string
-	for _, g := range t.Before.Grants() {
-		if g.Application == application {
-			grants = append(grants, g.Name)
-		}
+	for _, g := range t.Before.GrantsOf(application) {
+		grants = append(grants, g.Name)
 	}
 	if len(grants) > 0 {
 		out = warning(t.T("this deletes the grants of application %s, so a new application of that name does not have them: %s",

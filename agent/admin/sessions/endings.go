@@ -70,13 +70,13 @@ func (d Deps) threatsOf(c *rest.Call, before fsm.View, commands []fsm.Command) (
 		if !slices.ContainsFunc(commands, concernsUsers) {
 			return nil
 		}
-		draft := before.Draft()
-		err = draft.Finish(commands)
-		after = draft.View()
+		after, err = stateAfter(before, commands)
 	}
 	if err != nil {
 		return nil
 	}
+
+	demoted := slices.DeleteFunc(after.Users(), func(u *fsm.User) bool { return !losesGroup(before.User(u.Name), u) })
 	for _, a := range before.ApplicationsAndDefault() {
 		name := fsm.ApplicationName(a)
 		changes, isKnown := c.AccessChanges[name]
@@ -86,7 +86,7 @@ func (d Deps) threatsOf(c *rest.Call, before fsm.View, commands []fsm.Command) (
 
 		own := slices.Concat(
 			signOutThreats(before, after, a), engineThreats(after, a),
-			accessThreats(before, after, name, changes), d.lifeThreats(before, after, name, c.Now()),
+			accessThreats(before, after, name, changes, demoted), d.lifeThreats(before, after, name, c.Now()),
 		)
 		for _, t := range own {
 			all = append(all, threat{func(s api.Session) bool {
@@ -95,6 +95,20 @@ func (d Deps) threatsOf(c *rest.Call, before fsm.View, commands []fsm.Command) (
 		}
 	}
 	return all
+}
+
+// stateAfter tries the commands. A single grant needs only a preview, which does not copy the tasks and the catalogue.
+func stateAfter(v fsm.View, commands []fsm.Command) (fsm.View, error) {
+	switch commands[0].(type) {
+	case *fsm.PutGrant, *fsm.RemoveGrant:
+		if len(commands) == 1 {
+			return v.Preview(commands...)
+		}
+	}
+
+	draft := v.Draft()
+	err := draft.Finish(commands)
+	return draft.View(), err
 }
 
 func concernsUsers(cmd fsm.Command) bool {
@@ -164,8 +178,8 @@ func (d Deps) lifeThreats(before, after fsm.View, application string, now time.T
 	}, false}}
 }
 
-// accessThreats covers the networks and grants of an application.
-func accessThreats(before, after fsm.View, application string, changes []api.AccessChange) (all []threat) {
+// accessThreats covers the networks and grants of an application. demoted are the users who lose a group.
+func accessThreats(before, after fsm.View, application string, changes []api.AccessChange, demoted []*fsm.User) (all []threat) {
 	a := before.Application(application)
 	old, next := before.For(a), after.For(after.Application(application))
 	if allowed := fsm.DoorAllowNetworks.In(next); len(allowed) > 0 && !slices.Equal(allowed, fsm.DoorAllowNetworks.In(old)) {
@@ -174,9 +188,8 @@ func accessThreats(before, after fsm.View, application string, changes []api.Acc
 			return err == nil && !slices.ContainsFunc(allowed, func(p netip.Prefix) bool { return p.Contains(client) })
 		}, true})
 	}
-	for _, u := range after.Users() {
-		was := before.User(u.Name)
-		if was != nil && after.Access(after.Application(application)) == fsm.AccessGranted && losesGroup(was, u) {
+	if after.Access(after.Application(application)) == fsm.AccessGranted {
+		for _, u := range demoted {
 			all = append(all, refusalThreat(a, "", fsm.ToUser+u.Name))
 		}
 	}
@@ -189,7 +202,7 @@ func accessThreats(before, after fsm.View, application string, changes []api.Acc
 }
 
 func losesGroup(before, after *fsm.User) bool {
-	return slices.ContainsFunc(before.Groups, func(group string) bool { return !slices.Contains(after.Groups, group) })
+	return before != nil && slices.ContainsFunc(before.Groups, func(group string) bool { return !slices.Contains(after.Groups, group) })
 }
 
 // refusalThreat covers an entry of a grant that loses the documents of a pattern, or some addresses if the pattern is "".

@@ -32,7 +32,7 @@ func policyOf(v fsm.View, a *fsm.Application) policy {
 	if a != nil {
 		p.name = a.Name
 	}
-	p.grants = slices.DeleteFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application != p.name })
+	p.grants = v.GrantsOf(p.name)
 	return p
 }
 

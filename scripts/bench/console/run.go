@@ -89,7 +89,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 
 		WaitReason:      func(fsm.View, *fsm.Task, *fsm.Occurrence) string { return "" },
 		TaskRules:       func() scheduler.BlockingRule { return nil },
-		UsableRules:     func(fsm.View, []*fsm.Node) []string { return nil },
+		RulesLeftEmpty:  func(_ fsm.View, _, _ []*fsm.Node) []string { return nil },
 		TaskPlaces:      func(fsm.View, *fsm.Task) []fsm.Place { return nil },
 		TaskGroup:       func(fsm.View, *fsm.Task) *api.DirectGroup { return nil },
 		HostProblems:    func(fsm.View, *fsm.Application) []string { return nil },

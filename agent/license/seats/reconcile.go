@@ -156,7 +156,8 @@ func (a *Allocator) reconcile(ctx context.Context) {
 	}
 
 	v := a.cfg.View() // Read the view after the sessions, so that it has their seats: a session gets its seat before it opens.
-	now, applications, limited := a.cfg.Now(), v.Applications(), v.SeatsLimited()
+	now, limited := a.cfg.Now(), v.SeatsLimited()
+	keptFor := map[string]time.Duration{} // by engine; after a restart, every seat is without a session
 	empty := map[fsm.SessionID]time.Time{}
 	var passes []*fsm.Seat
 	for seat := range v.Seats() {
@@ -177,8 +178,10 @@ func (a *Allocator) reconcile(ctx context.Context) {
 		if !ok {
 			since = now
 		}
-		own := v.For(fsm.OwnerOf(applications, seat.Engine))
-		if now.Sub(since) >= fsm.SessionIdleTimeout.In(own) || !v.TakesSeats(seat.Engine) {
+		if _, isKnown := keptFor[seat.Engine]; !isKnown {
+			keptFor[seat.Engine] = orphansKeptFor(v, seat.Engine)
+		}
+		if now.Sub(since) >= keptFor[seat.Engine] {
 			a.SessionEnded(seat.Session, false)
 		}
 		empty[seat.Session] = since
@@ -196,6 +199,14 @@ func (a *Allocator) reconcile(ctx context.Context) {
 		a.endLeases(byID)
 		a.followSessions(ctx, v, open)
 	}
+}
+
+// orphansKeptFor returns how long a seat on an engine outlasts its session.
+func orphansKeptFor(v fsm.View, engine string) time.Duration {
+	if !v.TakesSeats(engine) {
+		return 0
+	}
+	return fsm.SessionIdleTimeout.In(v.For(fsm.OwnerOf(v.Applications(), engine)))
 }
 
 // fetchSeats handles sessions that are open here while their seats are on another node. It moves such a seat here if the session has been

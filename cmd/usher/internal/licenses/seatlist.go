@@ -8,6 +8,7 @@ import (
 	"io"
 	"regexp"
 	"strings"
+	"unicode"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/charset"
@@ -39,7 +40,7 @@ func seatAssignList(c *command.Call, path string) error {
 }
 
 // heading matches what exports from spreadsheets and directories put above a column of names. It must not use up a seat.
-var heading = regexp.MustCompile(`(?i)^(user|(user ?|samaccount|userprincipal)?name|benutzer(name)?|e?-?mail|login)$`)
+var heading = regexp.MustCompile(`(?i)^((user|account|login|samaccount|userprincipal|benutzer|e?-?mail)[ _-]?(s|id|name|ad+resse?)?|names?|upn)$`)
 
 // parseNames reads a file with a name on each line, which may be a spreadsheet's only column. It skips empty lines and comments.
 func parseNames(file []byte) (names []string, _ error) {
@@ -48,7 +49,7 @@ func parseNames(file []byte) (names []string, _ error) {
 		return nil, err
 	}
 
-	r := csv.NewReader(strings.NewReader(text))
+	r := csv.NewReader(strings.NewReader(strings.ReplaceAll(text, "\ufeff", ""))) // Joined files have several byte order marks.
 	r.Comment, r.FieldsPerRecord, r.TrimLeadingSpace = '#', -1, true
 	for {
 		fields, err := r.Read()
@@ -62,11 +63,14 @@ func parseNames(file []byte) (names []string, _ error) {
 		}
 
 		line, _ := r.FieldPos(0)
-		switch name := strings.TrimSpace(fields[0]); {
+		name, _, _ := strings.Cut(fields[0], " #") // Without the space, it is part of a name, as in those of Entra ID's guests.
+		switch name = strings.TrimSpace(name); {
 		case len(fields) > 1 || strings.ContainsAny(name, ";\t\n"):
 			return nil, fmt.Errorf("line %d has several columns; a name with a comma needs quotation marks", line)
 		case heading.MatchString(name):
-			return nil, fmt.Errorf("line %d, %q, looks like a heading; remove it", line, name)
+			return nil, fmt.Errorf("line %d, %q, looks like a heading; remove it, and assign a user of that name separately", line, name)
+		case strings.ContainsFunc(name, unicode.IsControl):
+			return nil, fmt.Errorf("line %d, %q, has a control character", line, name)
 		case name != "":
 			names = append(names, name)
 		}

@@ -26,6 +26,7 @@ const (
 	noticeUsers    = "users"
 	noticeUserKeys = "user keys"
 	noticeIdentity = "identity headers"
+	noticeAudience = "token audience"
 
 	identityHeadersKey = string(fsm.DoorIdentityHeaders)
 
@@ -75,6 +76,9 @@ func (p *Projection) newIdentifier(v fsm.View) *user.Identifier {
 	return user.New(user.Config{
 		Token: readsTokens(v), Algorithms: fsm.UserJWTAlgorithms.In(v), Claim: fsm.UserJWTClaim.In(v),
 		Audience: fsm.UserJWTAudience.In(v), Issuer: fsm.UserJWTIssuer.In(v), IgnoreCase: fsm.UserIgnoreCase.In(v),
+		OnMissingAudience: func() {
+			p.Notices.Set(noticeAudience, "a user's token was refused, because it names an audience and user.jwt_audience is empty", p.Now())
+		},
 	}, p.userKeys, p.Now)
 }
 

@@ -22,9 +22,12 @@ type Config struct {
 	Token      bool
 	Algorithms []string // allowed for tokens
 	Claim      string   // the claim with the name, such as sub
-	Audience   string   // required in tokens; "" for any
+	Audience   string   // required in tokens; "" if they must name none
 	Issuer     string   // required in tokens; "" for any
 	IgnoreCase bool     // see Canonical
+
+	// OnMissingAudience is called when a token is refused only because Audience is empty. It may be nil.
+	OnMissingAudience func()
 }
 
 // Identifier extracts names from requests. It is immutable, and safe for concurrent use.
@@ -81,6 +84,9 @@ func (i *Identifier) verify(token string) (string, time.Time, error) {
 		return "", time.Time{}, err
 	}
 	until, err := c.validate(i.cfg, i.now())
+	if errors.Is(err, errTokenAudience) && i.cfg.Audience == "" && i.cfg.OnMissingAudience != nil {
+		i.cfg.OnMissingAudience()
+	}
 	if err != nil {
 		return "", time.Time{}, err
 	}

@@ -448,7 +448,8 @@ func TestHarmlessKeyQuirksAreAcceptedButWeakKeysAndOddTokensAreNot(t *testing.T)
 
 func TestWithoutAConfiguredAudienceOnlyTokensThatNameNoneAreAccepted(t *testing.T) {
 	i := newIssuer(t)
-	id := i.identifier(func(c *Config) { c.Audience = "" })
+	reports := 0
+	id := i.identifier(func(c *Config) { c.Audience, c.OnMissingAudience = "", func() { reports++ } })
 	for _, c := range []struct {
 		audience any
 		want     error
@@ -457,5 +458,8 @@ func TestWithoutAConfiguredAudienceOnlyTokensThatNameNoneAreAccepted(t *testing.
 		if !errors.Is(err, c.want) {
 			t.Errorf("Name of a token with aud %v: %v, want %v", c.audience, err, c.want)
 		}
+	}
+	if reports != 3 {
+		t.Errorf("%d refusals were reported, want 3", reports)
 	}
 }

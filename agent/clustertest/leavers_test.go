@@ -276,6 +276,26 @@ func TestRemovingAnAppDeletesOnlyItsOwnGrants(t *testing.T) {
 	})
 }
 
+func TestRemovingTheLastAppWithItsGrantLocksNobodyOut(t *testing.T) {
+	withAuthorCluster(t, func(t *testing.T, s *authorCluster) {
+		isWarned := func() bool {
+			s.Settle()
+			all, err := s.admin.Warnings(t.Context())
+			testkit.OK(t, err)
+			return slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.Code == api.WarnNobodyGranted })
+		}
+
+		s.deploy(s.sales, "sales", "main=one")
+		own := api.GrantSpec{Application: "apps", Document: "sales", To: []string{"anyone"}}
+		s.succeeds(s.admin.PutGrant(t.Context(), "own", own, api.Widen(api.WidenAllow)))
+		s.succeeds(s.sales.RemoveApp(t.Context(), "sales", api.AppRemoval{}, nil))
+		s.equal("whether nobody_granted is raised without apps", isWarned(), false)
+
+		s.deploy(s.sales, "sales", "main=two")
+		s.equal("whether it is raised for an app without a grant", isWarned(), true)
+	})
+}
+
 func TestSigningOutOfTheConsoleEndsThatSignInOnEveryNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -69,11 +70,12 @@ type Lockout struct {
 	Text        string
 }
 
-// Lockouts lists the applications that refuse every user. It omits those in maintenance, and the default one if it has no engines.
+// Lockouts lists the applications that refuse every user. It omits those in maintenance, those whose last app has been removed,
+// and the default one if it has no engines.
 func Lockouts(v fsm.View) []Lockout {
 	var out []Lockout
 	has := served(v)
-	if has[fsm.DefaultApplication] {
+	if has[fsm.DefaultApplication] && !hasNoAppLeft(v, nil) {
 		if why := NobodyGranted(v, nil); why != "" {
 			out = append(out, Lockout{Text: why})
 		}
@@ -88,11 +90,17 @@ func Lockouts(v fsm.View) []Lockout {
 				a, true,
 				fmt.Sprintf("application %s has no engine: %s matches none that is available to it", a.Name, strings.Join(a.Engines, ", ")),
 			})
-		case why != "":
+		case why != "" && !hasNoAppLeft(v, a):
 			out = append(out, Lockout{a, false, why})
 		}
 	}
 	return out
+}
+
+// hasNoAppLeft reports whether an application serves apps, and there is none. Their grants have gone with them, which keeps nobody out.
+func hasNoAppLeft(v fsm.View, a *fsm.Application) bool {
+	l := v.Library(api.AppsLibrary)
+	return l != nil && l.Files == 0 && v.For(a).ApplicationKind() == fsm.ServesApps
 }
 
 // Refusal explains why the configuration refuses every user of some application. It returns "" if it does not.

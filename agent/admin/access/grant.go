@@ -160,7 +160,7 @@ func CheckPattern(v fsm.View, g *fsm.Grant) error {
 	if why == "" || !isMoved(v, g) {
 		return nil
 	}
-	return rest.Invalid(why+", so it would protect nothing", next)
+	return rest.Invalid(why+", so it may protect nothing", next)
 }
 
 // CheckApplication returns a problem if a grant goes to a default application that has no engine.

@@ -142,8 +142,8 @@ func overlapSteps(a, b []rune) (steps []overlapStep) {
 }
 
 // queryStart finds a question mark that probably begins a query: before a *, or between a folder or a file's extension and a name. It
-// misses the wildcards in /??/admin/* and /*.xls?.
-var queryStart = regexp.MustCompile(`(\?\*.*)|(?:/|\.[[:alpha:]]+)(\?[^?/].*)`)
+// misses the wildcards in /??/admin/*, /*.xls? and /.?*.
+var queryStart = regexp.MustCompile(`[^.](\?\*.*)|(?:/|\.[[:alpha:]]+)(\?[^?/].*)`)
 
 // addressEnd finds a query or a fragment that has no plausible reading as a pattern, unlike those of /202?/month=01/* and /C#/*.
 var addressEnd = regexp.MustCompile(`(/|\.[[:alpha:]]+)(\?\w+=|#!?/)`)
@@ -171,6 +171,9 @@ func ListAdvice(p Place) (why, next string) {
 	switch pattern := p.Document + p.Path; {
 	case listOfPaths.MatchString(pattern) || listOfDocuments.MatchString(pattern):
 		why = fmt.Sprintf("%q looks like a list, but a grant has one pattern", pattern)
+	case strings.Contains(pattern, "/.*"): // As a pattern, it reserves only hidden files, and as an expression everything.
+		why = fmt.Sprintf("%q looks like a regular expression, but matches only names that begin with a dot", pattern)
+		return why, "write /* for everything in a folder, or /.?* for those names"
 	case expressionSyntax.MatchString(pattern):
 		why = fmt.Sprintf("%q looks like a regular expression, but only * and ? are wildcards", pattern)
 	default:

@@ -2,6 +2,7 @@ package grant
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/glob"
@@ -48,5 +49,22 @@ func TestOnlyUnmistakableListsAndExpressionsAreRefused(t *testing.T) {
 		if why, _ := ListAdvice(place); (why != "") != want {
 			t.Errorf("ListAdvice(%+v) = %q, want a reason: %t", place, why, want)
 		}
+	}
+}
+
+func TestAdvisedPatternForHiddenFilesReservesThemWithoutAWarning(t *testing.T) {
+	if _, next := ListAdvice(Place{Path: "/repo/.*"}); !strings.Contains(next, " /.?* ") {
+		t.Fatalf("the advice for /repo/.* is %q, want it to name /.?*", next)
+	}
+
+	advised := Place{Path: "/repo/.?*"}
+	if why, _ := ListAdvice(advised); why != "" || advised.LikelyQuery() != "" {
+		t.Errorf("%s is refused with %q, or taken for the query %q", advised.Path, why, advised.LikelyQuery())
+	}
+	if !glob.Matches(advised.Path, "/repo/.git/config") || glob.Matches(advised.Path, "/repo/readme") {
+		t.Errorf("%s does not match exactly the hidden files", advised.Path)
+	}
+	if got := (Place{Path: "/index?*"}).LikelyQuery(); got != "?*" {
+		t.Errorf("the likely query of /index?* is %q, want ?*", got)
 	}
 }

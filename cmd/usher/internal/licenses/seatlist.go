@@ -42,6 +42,10 @@ func seatAssignList(c *command.Call, path string) error {
 // heading matches what exports from spreadsheets and directories put above a column of names. It must not use up a seat.
 var heading = regexp.MustCompile(`(?i)^((user|account|login|samaccount|userprincipal|benutzer|e?-?mail)[ _-]?(s|id|name|ad+resse?)?|names?|upn)$`)
 
+// comment matches a line with a comment, and captures what precedes it. Within quotation marks or a word, as in the names of Entra ID's
+// guests, # is part of the name.
+var comment = regexp.MustCompile(`(?m)^((?:"[^"\n]*"|[^"\n])*?)(?:^|[ \t]+)#.*`)
+
 // parseNames reads a file with a name on each line, which may be a spreadsheet's only column. It skips empty lines and comments.
 func parseNames(file []byte) (names []string, _ error) {
 	text, err := charset.Text(file)
@@ -49,8 +53,9 @@ func parseNames(file []byte) (names []string, _ error) {
 		return nil, err
 	}
 
-	r := csv.NewReader(strings.NewReader(strings.ReplaceAll(text, "\ufeff", ""))) // Joined files have several byte order marks.
-	r.Comment, r.FieldsPerRecord, r.TrimLeadingSpace = '#', -1, true
+	text = strings.ReplaceAll(text, "\ufeff", "") // Joined files have several byte order marks.
+	r := csv.NewReader(strings.NewReader(comment.ReplaceAllString(text, "$1")))
+	r.FieldsPerRecord, r.TrimLeadingSpace = -1, true
 	for {
 		fields, err := r.Read()
 		switch {
@@ -63,8 +68,7 @@ func parseNames(file []byte) (names []string, _ error) {
 		}
 
 		line, _ := r.FieldPos(0)
-		name, _, _ := strings.Cut(fields[0], " #") // Without the space, it is part of a name, as in those of Entra ID's guests.
-		switch name = strings.TrimSpace(name); {
+		switch name := strings.TrimSpace(fields[0]); {
 		case len(fields) > 1 || strings.ContainsAny(name, ";\t\n"):
 			return nil, fmt.Errorf("line %d has several columns; a name with a comma needs quotation marks", line)
 		case heading.MatchString(name):

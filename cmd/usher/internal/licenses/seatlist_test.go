@@ -17,6 +17,8 @@ func TestListOfNamesIsReadAsSavedOrRefusedWithItsCause(t *testing.T) {
 		"Export-Csv":       {"#TYPE Selected.ADUser\n\"SamAccountName\"\n\"ada\"\n", `line 2, "SamAccountName", looks like a heading`},
 		"joined files":     {"\xef\xbb\xbfada\n\xef\xbb\xbfben\n", `["ada" "ben"]`},
 		"a comment":        {"ada # until May\nben_example.com#EXT#@example.org\n", `["ada" "ben_example.com#EXT#@example.org"]`},
+		"a quoted #":       {"\"Kiosk #1\"\n\"Kiosk #2\" # hall\n", `["Kiosk #1" "Kiosk #2"]`},
+		"other comments":   {"  # sales\nada\t# until May, then \"ben\n", `["ada"]`},
 		"a heading":        {"Email address\nada\n", `line 1, "Email address", looks like a heading`},
 		"a column's name":  {"user_id\nada\n", `line 1, "user_id", looks like a heading`},
 		"a bell":           {"ada\nben\a\n", `line 2, "ben\a", has a control character`},

@@ -77,7 +77,7 @@ func (p *Projection) newIdentifier(v fsm.View) *user.Identifier {
 		Token: readsTokens(v), Algorithms: fsm.UserJWTAlgorithms.In(v), Claim: fsm.UserJWTClaim.In(v),
 		Audience: fsm.UserJWTAudience.In(v), Issuer: fsm.UserJWTIssuer.In(v), IgnoreCase: fsm.UserIgnoreCase.In(v),
 		OnMissingAudience: func() {
-			p.Notices.Set(noticeAudience, "a user's token was refused, because it names an audience and user.jwt_audience is empty", p.Now())
+			p.Notices.Set(noticeAudience, "a user's token was refused because it names an audience; set user.jwt_audience", p.Now())
 		},
 	}, p.userKeys, p.Now)
 }

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"slices"
@@ -212,18 +213,27 @@ func (e *LocalEngine) load(health peer.Health, now int64) peer.EngineLoad {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	l.Sessions = e.sessions
-	for d := range e.documents {
-		l.Documents = append(l.Documents, d)
-	}
-	slices.SortFunc(l.Documents, func(a, b string) int {
-		if d := e.documents[b].sessions - e.documents[a].sessions; d != 0 {
-			return d
-		}
-		return strings.Compare(a, b)
-	})
-	l.Documents = l.Documents[:min(len(l.Documents), peer.MaxDocuments)]
-	slices.Sort(l.Documents)
+	l.Documents = mostUsed(e.documents, peer.MaxDocuments)
 	return l
+}
+
+// mostUsed returns the keys of the n documents with the most sessions, sorted. It runs for every report, so it does not sort the others.
+func mostUsed(documents map[string]*openDocument, n int) (keys []string) {
+	byUse := func(a, b *openDocument) int { return cmp.Or(b.sessions-a.sessions, strings.Compare(a.key, b.key)) }
+
+	var top []*openDocument
+	for _, d := range documents {
+		if len(top) < n || byUse(d, top[n-1]) < 0 {
+			i, _ := slices.BinarySearchFunc(top, d, byUse)
+			top = slices.Insert(top[:min(len(top), n-1)], i, d)
+		}
+	}
+
+	for _, d := range top {
+		keys = append(keys, d.key)
+	}
+	slices.Sort(keys)
+	return keys
 }
 
 // workMeter measures the work of one engine, in Unix nanoseconds. A request is work from when it has been sent until its response

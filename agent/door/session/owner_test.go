@@ -212,6 +212,19 @@ func TestDocumentsPerSessionAreLimitedAndForgottenWithTheSession(t *testing.T) {
 	}
 }
 
+func TestReportListsTheDocumentsWithTheMostSessions(t *testing.T) {
+	documents := map[string]*openDocument{}
+	for key, sessions := range map[string]int{"a": 1, "b": 2, "c": 2, "d": 9, "e": 1, "f": 2} {
+		documents[key] = &openDocument{key: key, sessions: sessions}
+	}
+
+	for n, want := range map[int]string{1: "[d]", 3: "[b c d]", 5: "[a b c d f]", 9: "[a b c d e f]"} {
+		if got := fmt.Sprint(mostUsed(documents, n)); got != want {
+			t.Errorf("the %d most used are %s, want %s", n, got, want)
+		}
+	}
+}
+
 func TestPlacementOfferReportsAverageRatherThanMomentaryLoad(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	e := newTestEngine(&stubEngine{health: peer.Healthy})

@@ -676,3 +676,13 @@ func TestAnonymousUsersOfASharedEngineAreReportedAsRefused(t *testing.T) {
 		t.Errorf("NewcomersRefused() = %q, want it to say that users must be identified", got)
 	}
 }
+
+func TestPreviewKeepsTheLicense(t *testing.T) {
+	r := newReplica(t).init()
+	r.license(Term{Kind: SeatNamed, Count: 1})
+
+	after, err := r.f.View().Preview()
+	if err != nil || !after.SeatsLimited() {
+		t.Errorf("the preview does not limit seats; its error is %v", err)
+	}
+}

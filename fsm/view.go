@@ -173,7 +173,7 @@ func (v View) Preview(commands ...Command) (View, error) {
 	defer txn.Abort()
 	for _, table := range []string{
 		tableCluster, tableSettings, tableNodes, tableApplications, tableGrants, tableRules, tableProviders, tableUsers,
-		tableCertificates,
+		tableCertificates, tableLicense,
 	} {
 		for row := range each[any](v.txn, table) {
 			if err := txn.Insert(table, row); err != nil {

@@ -97,10 +97,10 @@ func (d Deps) threatsOf(c *rest.Call, before fsm.View, commands []fsm.Command) (
 	return all
 }
 
-// stateAfter tries the commands. A single grant needs only a preview, which does not copy the tasks and the catalogue.
+// stateAfter tries the commands. A single grant or removed user needs only a preview, which does not copy the tasks and the catalogue.
 func stateAfter(v fsm.View, commands []fsm.Command) (fsm.View, error) {
 	switch commands[0].(type) {
-	case *fsm.PutGrant, *fsm.RemoveGrant:
+	case *fsm.PutGrant, *fsm.RemoveGrant, *fsm.RemoveUser:
 		if len(commands) == 1 {
 			return v.Preview(commands...)
 		}

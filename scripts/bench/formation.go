@@ -54,21 +54,27 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 	var ours, theirs, other formTimes
 	var idle []idleCost
 	for i := range s.trials {
-		err = inDirectory(func(dir string) (err error) {
+		turns := []func(dir string) error{func(dir string) (err error) {
 			idle, err = s.formUsher(ctx, s.Binary, dir, &ours, i == s.trials-1)
 			return err
-		})
-		if err == nil && s.against != "" {
-			err = inDirectory(func(dir string) error {
+		}}
+		if s.against != "" {
+			turns = append(turns, func(dir string) error {
 				_, err := s.formUsher(ctx, s.against, dir, &other, false)
 				return err
 			})
 		}
-		if err == nil && compare {
-			err = inDirectory(func(dir string) error { return s.formConsul(ctx, dir, &theirs) })
+		if i%2 == 1 { // The build that goes first tends to be slower.
+			slices.Reverse(turns)
 		}
-		if err != nil {
-			return out, err
+		if compare {
+			turns = append(turns, func(dir string) error { return s.formConsul(ctx, dir, &theirs) })
+		}
+
+		for _, turn := range turns {
+			if err := inDirectory(turn); err != nil {
+				return out, err
+			}
 		}
 	}
 
@@ -210,8 +216,8 @@ func (c crowd) timeCommands(ctx context.Context, times *formTimes) error {
 			out, err := exec.CommandContext(ctx, line[0], line[1:]...).CombinedOutput()
 			times.commands[i] = append(times.commands[i], time.Since(began).Seconds()*1000)
 
-			// Agents without engines refuse new users, which is a critical warning.
-			if err != nil && !strings.Contains(string(out), "critical warning") {
+			// Agents without engines refuse new users, which is a critical warning. A new central node may not have reached this one yet.
+			if err != nil && !strings.Contains(string(out), "critical warning") && !strings.Contains(string(out), "no quorum") {
 				return fmt.Errorf("%s: %w: %s", line[0], err, out)
 			}
 		}

@@ -4,7 +4,7 @@
 #
 # For another box, set USHER_BOX to its name, and USHER_BOX_URL to its catalog or file. Machines that exist keep their box.
 #
-# This host needs Go 1.26 or later. The guests have no Go, so the binary is built here, for their architecture.
+# This host needs Go 1.27 or later. The guests have no Go, so the binary is built here, for their architecture.
 # The binary, the scripts and the join token are uploaded over SSH, so the provider does not need to support shared
 # folders.
 
@@ -61,7 +61,7 @@ module Usher
   end
 
   class BuildError < Vagrant::Errors::VagrantError
-    error_message("usher cannot be built. Go 1.26 or later (https://go.dev/dl) must be on this host's PATH. Then run vagrant up again.")
+    error_message("usher cannot be built. Go 1.27 or later (https://go.dev/dl) must be on this host's PATH. Then run vagrant up again.")
   end
 
   class StoppedError < Vagrant::Errors::VagrantError

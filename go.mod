@@ -1,6 +1,6 @@
 module github.com/ushercluster/usher
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/Azure/go-ntlmssp v0.1.1
@@ -26,12 +26,12 @@ require (
 	github.com/jcmturner/gokrb5/v8 v8.4.4
 	github.com/letsencrypt/pebble/v2 v2.10.3
 	github.com/mholt/acmez/v3 v3.2.0
-	github.com/miekg/dns v1.1.74
+	github.com/miekg/dns v1.1.76
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.75.0
-	github.com/rs/zerolog v1.35.1
-	github.com/russellhaering/goxmldsig v1.6.1
-	github.com/shirou/gopsutil/v4 v4.26.11
+	github.com/rs/zerolog v1.36.0
+	github.com/russellhaering/goxmldsig v1.6.2
+	github.com/shirou/gopsutil/v4 v4.26.12
 	github.com/urfave/cli/v2 v2.27.7
 	go.etcd.io/bbolt v1.5.1
 	go.yaml.in/yaml/v3 v3.0.6
@@ -41,6 +41,7 @@ require (
 	golang.org/x/sys v0.51.0
 	golang.org/x/term v0.49.0
 	golang.org/x/text v0.45.0
+	google.golang.org/protobuf v1.36.12
 	software.sslmate.com/src/go-pkcs12 v0.8.0
 )
 
@@ -89,5 +90,4 @@ require (
 	github.com/xrash/smetrics v0.0.0-20240521201337-686a1a2994c1 // indirect
 	github.com/yusufpapurcu/wmi v1.2.4 // indirect
 	golang.org/x/exp v0.0.0-20220827204233-334a2380cb91 // indirect
-	google.golang.org/protobuf v1.36.12
 )

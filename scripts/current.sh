@@ -38,9 +38,7 @@ modules() {
 pin() { sed -nE "s/^$2=([^ ]+).*/\1/p" "$1"; }
 
 go_tools() {
-  local newer
-  newer=$(pin .ci/run newer_go)
-  compare .ci/run Go "${newer#go}" "$(latest_module go)"
+  compare go.mod Go "$(sed -nE 's/^go ([0-9]+\.[0-9]+).*/\1/p' go.mod)" "$(latest_module go)"
   compare scripts/test.sh golangci-lint "$(pin scripts/test.sh linter)" "$(latest_module github.com/golangci/golangci-lint/v2)"
   compare scripts/test.sh govulncheck "$(pin scripts/test.sh govulncheck)" "$(latest_module golang.org/x/vuln)"
 }

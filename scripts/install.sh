@@ -122,7 +122,7 @@ check_arguments() {
 }
 
 build_binary() {
-  command -v go >/dev/null || die "cannot build usher: Go is not on PATH" "install Go 1.26 or later (https://go.dev/dl), or specify a prebuilt binary"
+  command -v go >/dev/null || die "cannot build usher: Go is not on PATH" "install Go 1.27 or later (https://go.dev/dl), or specify a prebuilt binary"
   source_binary=$work/usher
   say "building"
   (cd "$here/.." && CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o "$source_binary" ./cmd/usher)

@@ -31,7 +31,7 @@ VERSION has the form v1.2.3 or v1.2.3-rc.1, and is what `usher version` prints. 
 point to the last commit. Without it, the packages get the commit's pseudo-version, and usher reports a development version.
 
 The same commit, VERSION and Go version should produce identical files anywhere; reproducible.sh checks this on one
-machine. The SBOM records the Go version. To select one, run for example GOTOOLCHAIN=go1.26.8 release.sh.
+machine. The SBOM records the Go version. To select one, run for example GOTOOLCHAIN=go1.27.5 release.sh.
 The installer and signed files differ from build to build.
 
 To sign the Windows binary and installer with osslsigncode, set these variables. Paths must be absolute.

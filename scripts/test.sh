@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-linter=v2.15.0
+linter=v2.16.0
 govulncheck=v1.11.0
 
 # Each line is a step, the smallest group that includes it, and what it does. The function step_NAME runs it.
@@ -312,7 +312,6 @@ step_install() {
     wixl            # wine
     debootstrap rpm # packages
   )
-  has npm || packages+=(nodejs npm) # providers
   with 'root apt-get' install_debian "${packages[@]}"
 }
 

@@ -14,10 +14,6 @@ jobs:
   ci:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    strategy:
-      fail-fast: false
-      matrix:
-        go: [oldstable, stable] # the two supported releases, so a new one is tested in its first week
     steps:
       - uses: actions/checkout@v5
         with:
@@ -25,7 +21,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: ${{ matrix.go }}
+          go-version: stable # so that a new release is tested in its first week
           check-latest: true
       - run: .ci/run
       - run: ./scripts/test.sh current | sed "s/^/    /" | tee -a "$GITHUB_STEP_SUMMARY"

@@ -61,7 +61,7 @@ func TestEachKindOfMutantGetsItsVerdict(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod": "module tiny\n\ngo 1.26\n", "tiny.go": tinyCode, "tiny_test.go": tinyTest,
+		"go.mod": "module tiny\n\ngo 1.27\n", "tiny.go": tinyCode, "tiny_test.go": tinyTest,
 		"caught.patch":   tinyPatch("TestAdd", "return a - b"),
 		"hangs.patch":    tinyPatch("TestAdd", "select {}"),
 		"nobuild.patch":  tinyPatch("TestAdd", "return nothing"),

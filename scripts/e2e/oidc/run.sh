@@ -12,9 +12,9 @@ help() {
 oidc/run.sh: sign users in and out with npm's oidc-provider
 
 Usage:
-  oidc/run.sh             needs node, npm and curl
+  oidc/run.sh             needs Node.js 26, npm and curl
 
-Runs oidc-provider 8, which Debian's Node.js can run, and a demonstration of three agents on loopback.
+Runs oidc-provider and a demonstration of three agents on loopback.
 scripts/e2e/oidc/package-lock.json pins its version and those of its dependencies.
 Ada signs in with two browsers, and Ben is refused. When Ada signs out at the provider in one browser, back-channel
 logout must sign that browser out at every door. Takes a minute on two idle cores. Set USHER_BINARY to test an existing

@@ -154,7 +154,7 @@ operate() {
 
   find_box
   export USHER_BOX=test/first USHER_BOX_URL=$catalog/namespaces.json
-  expect "without Go, up fails" says 'Go 1.26 or later' env FAILING=list vagrant up
+  expect "without Go, up fails" says 'Go 1.27 or later' env FAILING=list vagrant up
   expect "before it creates a machine" test ! -d "$work/n1"
   expect "a failed build stops up" fails env FAILING=build vagrant up
   expect "after it has created n1" running n1

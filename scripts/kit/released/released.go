@@ -5,11 +5,9 @@ package released
 import (
 	"context"
 	"fmt"
-	"go/version"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 )
@@ -80,8 +78,7 @@ func (r Release) Source(ctx context.Context, t testing.TB) string {
 	return dir
 }
 
-// toolchain is the version of Go that builds the releases if the tests run with another release of Go. A release that a newer one
-// builds decides differently, so it is no reference.
+// toolchain is the version of Go that builds the releases. A release that a newer one builds decides differently, so it is no reference.
 const toolchain = "go1.26.8"
 
 // Build compiles the main package program in the directory source and returns the path of the binary. It passes
@@ -99,10 +96,8 @@ func Build(ctx context.Context, t testing.TB, source, program string) string {
 func run(ctx context.Context, dir, name string, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Dir, cmd.Stderr, cmd.Env = dir, &stderr, append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off")
-	if version.Lang(runtime.Version()) != version.Lang(toolchain) {
-		cmd.Env = append(cmd.Env, "GOTOOLCHAIN="+toolchain)
-	}
+	cmd.Dir, cmd.Stderr = dir, &stderr
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off", "GOTOOLCHAIN="+toolchain)
 
 	out, err := cmd.Output()
 	if err != nil {

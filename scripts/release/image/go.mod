@@ -1,11 +1,11 @@
 // The builder of the container image. It is a separate module, so that usher does not depend on what it needs.
 module github.com/ushercluster/usher/scripts/release/image
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/google/go-containerregistry v0.22.1
-	golang.org/x/crypto/x509roots/fallback v0.0.0-20261202032733-168022f7de66
+	golang.org/x/crypto/x509roots/fallback v0.0.0-20261222204925-9fdfd382df7f
 )
 
 require (

@@ -1,7 +1,7 @@
 // Pins h2spec and its dependencies for clients/run.sh. h2spec has no go.mod of its own.
 module github.com/ushercluster/usher/scripts/e2e/clients/h2spec
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/summerwind/h2spec/cmd/h2spec
 

@@ -217,11 +217,11 @@ func documentLimits(key string, list []string, names document.Names, before stri
 	spec, _ := fsm.SchemaOf(strings.TrimSuffix(key, "_by_document"))
 	var out []session.DocumentLimit
 	for _, text := range list {
-		at := strings.LastIndexByte(text, '=')
-		if at <= 0 {
+		pattern, value, ok := strings.CutLast(text, "=")
+		if !ok || pattern == "" {
 			return nil, fmt.Errorf("setting %s: %.64q is not valid; use PATTERN=DURATION, such as Kiosk*=5m", key, text)
 		}
-		pattern, value := strings.TrimSpace(text[:at]), strings.TrimSpace(text[at+1:])
+		pattern, value = strings.TrimSpace(pattern), strings.TrimSpace(value)
 		d, err := peer.ParseDuration(value)
 		if err != nil || int64(d) < spec.Min || int64(d) > spec.Max || pattern == "" || len(pattern) > rules.MaxResource {
 			return nil, fmt.Errorf("setting %s: %.64q: the pattern must have 1 to %d bytes, and the limit must be %s", key,

@@ -272,8 +272,8 @@ func (v *request) Why(o api.Occurrence) string {
 	case o.Cause == "after", o.Cause == "all-of":
 		by := o.By
 		// By is either the ID of the preceding run, as TASK@DUE, or a list of task names. Show only the task of an ID.
-		if at := strings.LastIndexByte(by, '@'); at > 0 {
-			by = by[:at]
+		if task, _, _ := strings.CutLast(by, "@"); task != "" {
+			by = task
 		}
 		return v.T("after %s", by)
 	case o.Cause == "external":

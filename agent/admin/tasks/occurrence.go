@@ -173,15 +173,12 @@ func (h *handlers) occurrenceIn(c *rest.Call, v fsm.View, id fsm.OccurrenceID) (
 }
 
 func parseOccurrenceID(s string) (fsm.OccurrenceID, bool) {
-	at := strings.LastIndexByte(s, '@')
-	if at < 1 {
+	task, due, _ := strings.CutLast(s, "@")
+	t, err := time.Parse(time.RFC3339Nano, due)
+	if task == "" || err != nil || t.Year() < 1970 || t.Year() > 2200 {
 		return fsm.OccurrenceID{}, false
 	}
-	t, err := time.Parse(time.RFC3339Nano, s[at+1:])
-	if err != nil || t.Year() < 1970 || t.Year() > 2200 {
-		return fsm.OccurrenceID{}, false
-	}
-	return fsm.OccurrenceID{Task: taskspec.Name(s[:at]), Due: fsm.StampOf(t)}, true
+	return fsm.OccurrenceID{Task: taskspec.Name(task), Due: fsm.StampOf(t)}, true
 }
 
 func occurrenceOf(v fsm.View, o *fsm.Occurrence) api.Occurrence {

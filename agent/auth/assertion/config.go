@@ -226,8 +226,8 @@ func splitName(user string) (domain, name string) {
 	if before, after, ok := strings.Cut(user, `\`); ok {
 		return before, after
 	}
-	if i := strings.LastIndexByte(user, '@'); i >= 0 {
-		return user[i+1:], user[:i]
+	if before, after, ok := strings.CutLast(user, "@"); ok {
+		return after, before
 	}
 	return "", user
 }

@@ -90,8 +90,8 @@ func (f selection) accepts(folder bool) error {
 
 // find looks up a LIBRARY/PATH or LIBRARY/PATH@REVISION argument. It returns an error if no file matches.
 func find(c *command.Call, text string) (selection, error) {
-	if at := strings.LastIndexByte(text, '@'); at > 0 && isNumber(text[at+1:]) {
-		return findVersion(c, text, text[:at], text[at+1:])
+	if path, revision, ok := strings.CutLast(text, "@"); ok && path != "" && isNumber(revision) {
+		return findVersion(c, text, path, revision)
 	}
 	p, err := parseLocation(text)
 	if err != nil {

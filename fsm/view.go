@@ -173,7 +173,7 @@ func (v View) Preview(commands ...Command) (View, error) {
 	defer txn.Abort()
 	for _, table := range []string{
 		tableCluster, tableSettings, tableNodes, tableApplications, tableGrants, tableRules, tableProviders, tableUsers,
-		tableCertificates, tableLicense,
+		tableCertificates,
 	} {
 		for row := range each[any](v.txn, table) {
 			if err := txn.Insert(table, row); err != nil {
@@ -183,6 +183,13 @@ func (v View) Preview(commands ...Command) (View, error) {
 	}
 	for _, c := range commands {
 		if err := c.apply(&tx{txn: txn, rev: v.rev + 1, now: v.now, last: &f.last}); err != nil {
+			return View{}, err
+		}
+	}
+
+	// The commands do not see the license, because they would judge its terms by the time of the last log entry.
+	if l := v.License(); l != nil {
+		if err := txn.Insert(tableLicense, l); err != nil {
 			return View{}, err
 		}
 	}

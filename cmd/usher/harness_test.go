@@ -433,7 +433,10 @@ func (a *fakeAPI) fill() {
 		Node: ref(id3, "bi-3"), WebSockets: 2, Requests: 1,
 	})
 	a.on("DELETE /v1/sessions/"+sid1, struct{}{})
-	a.on("GET /v1/engines", api.List[api.Engine]{Items: node1().Engines})
+	engines := node1().Engines
+	engines[0].Node, engines[1].Node = api.Ref{ID: id1, Name: "bi-1"}, api.Ref{ID: id1, Name: "bi-1"}
+	engines[0].Recent = &api.Responses{Requests: 200, Errors: 3, P95: api.Duration(time.Second)}
+	a.on("GET /v1/engines", api.List[api.Engine]{Items: engines})
 	a.on("GET /v1/documents", api.List[api.Document]{Items: []api.Document{{
 		Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"},
 	},

@@ -44,7 +44,8 @@ func shareSocket(path string, group int, madeDir bool) (reached bool, err error)
 		}
 	}
 	if madeDir {
-		if err := os.Chmod(dir, socketDirMode); err != nil { // the umask may have removed the group's permissions
+		// The umask may have removed the group's permissions.
+		if err := os.Chmod(dir, socketDirMode); err != nil { //nolint:gosec // a directory
 			return false, fmt.Errorf("give the group access to the admin socket's directory: %w", err)
 		}
 	}

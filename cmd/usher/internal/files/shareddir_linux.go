@@ -27,7 +27,8 @@ func makeSharedDir(dir string, group int) (err error) {
 	if err := unix.Setxattr(temp, "system.posix_acl_default", defaultACL(), 0); err != nil {
 		return &os.PathError{Op: "setxattr", Path: temp, Err: err}
 	}
-	if err := os.Chmod(temp, os.ModeSetgid|0o770); err != nil { // must follow the chown, which clears the setgid bit
+	// This must follow the chown, which clears the setgid bit.
+	if err := os.Chmod(temp, os.ModeSetgid|0o770); err != nil { //nolint:gosec // a directory
 		return err
 	}
 	return os.Rename(temp, dir)

@@ -54,6 +54,8 @@ const server = http.createServer().listen(0, '127.0.0.1', () => {
       backchannel_logout_uri: logout, backchannel_logout_session_required: true,
     }],
     features: { backchannelLogout: { enabled: true } },
+    // By default, the provider calls no address on loopback, where this test's door is.
+    fetch: (url, options) => fetch(url, String(url) === logout ? { ...options, dispatcher: undefined } : options),
     claims: { openid: ['sub'], profile: ['preferred_username', 'groups'] },
     findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, preferred_username: sub, groups: [sub === 'ada' ? 'finance' : 'guests'] }) }),
   });

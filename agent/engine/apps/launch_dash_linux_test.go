@@ -55,7 +55,7 @@ func TestRealBackgroundCallbackOfDashIsAJob(t *testing.T) {
 	// The callback lasts until the launcher has reported it, and gives up if that does not happen.
 	r := openDash(t, `import diskcache, os, tempfile, time
 from dash import Dash, DiskcacheManager, Input, Output, html
-app = Dash(__name__, background_callback_manager=DiskcacheManager(diskcache.Cache("cache")))`+dashButton+`
+app = Dash(__name__, background_callback_manager=DiskcacheManager(diskcache.Cache(tempfile.gettempdir() + "/cache")))`+dashButton+`
 @app.callback(Output("out", "children"), Input("add", "n_clicks"), prevent_initial_call=True, background=True)
 def click(_: int) -> str:
     for _ in range(300):

@@ -343,7 +343,8 @@ licenses() {
   echo 12345 >"$work/n1/root/control.txt"
   follow qlik/licensing 'Apply a license'
   run_command 'sudo usher application set wiki --seats'
-  follow qlik/licensing Seats
+  printf '%s\n' ben cy >"$work/n1/root/names.txt"
+  follow qlik/licensing Seats 's/FILE/names.txt/'
   follow qlik/licensing 'Seats by group' 's/--group finance/--group sales/; /license release/d'
   expect "ada opens the wiki" sign_in 1
   expect "on a seat of her group" grep ada <(guest 1 usher license seats)

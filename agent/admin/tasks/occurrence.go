@@ -175,7 +175,8 @@ func (h *handlers) occurrenceIn(c *rest.Call, v fsm.View, id fsm.OccurrenceID) (
 func parseOccurrenceID(s string) (fsm.OccurrenceID, bool) {
 	task, due, _ := strings.CutLast(s, "@")
 	t, err := time.Parse(time.RFC3339Nano, due)
-	if task == "" || err != nil || t.Year() < 1970 || t.Year() > 2200 {
+	isValidTime := err == nil && t.Year() >= 1970 && t.Year() <= 2200
+	if task == "" || !isValidTime {
 		return fsm.OccurrenceID{}, false
 	}
 	return fsm.OccurrenceID{Task: taskspec.Name(task), Due: fsm.StampOf(t)}, true

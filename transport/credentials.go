@@ -158,6 +158,8 @@ func (c *Credentials) client(to Target, proto Proto) (*tls.Config, error) {
 		MinVersion:             tls.VersionTLS13,
 		SessionTicketsDisabled: true,
 		Time:                   c.now,
+		// Without a list, Go also generates a P-384 key for servers that lack the hybrid exchange, which every agent has.
+		CurvePreferences: []tls.CurveID{tls.X25519MLKEM768, tls.X25519, tls.CurveP256},
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			got, err := c.verify(s, cs, proto)
 			if err == nil && to.ID != "" && got.ID != to.ID {

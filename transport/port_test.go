@@ -127,6 +127,26 @@ func TestPortConnectsNodesOfOneCluster(t *testing.T) {
 	})
 }
 
+func TestNodesAgreeOnTheHybridKeyExchangeInOneRoundTrip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestNetwork(t)
+		a, closeA := w.port(w.net.Host("a", "10.0.0.1"), w.ours, serverID('a'), nil)
+		defer closeA()
+		b, closeB := w.port(w.net.Host("b", "10.0.0.2"), w.ours, serverID('b'), nil)
+		defer closeB()
+		go greet(b.Listen(transport.ProtoAPI))
+
+		c, err := a.Dial(t.Context(), transport.Target{ID: nodeID('b'), Addr: "10.0.0.2:14747"}, transport.ProtoAPI)
+		testkit.OK(t, err)
+		defer c.Close()
+
+		state := c.(*transport.Conn).NetConn().(*tls.Conn).ConnectionState()
+		if state.CurveID != tls.X25519MLKEM768 || state.HelloRetryRequest {
+			t.Errorf("the key exchange is %v, with a second hello: %t; want %v without", state.CurveID, state.HelloRetryRequest, tls.X25519MLKEM768)
+		}
+	})
+}
+
 func TestPortRefusesWrongClusterProtocolOrNode(t *testing.T) {
 	cases := []struct {
 		name  string

@@ -3,6 +3,7 @@ package projection
 import (
 	"cmp"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/peers"
@@ -100,7 +101,8 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 // gossipOf returns a node's entry in members, which is sorted by ID. If there is none, the result has only a status.
 func gossipOf(members []peer.Peer, id, self peer.ID) peer.Peer {
 	p := peer.Peer{Status: peer.StatusUnknown}
-	if i, known := slices.BinarySearchFunc(members, id, func(p peer.Peer, id peer.ID) int { return cmp.Compare(p.ID, id) }); known {
+	// slices.BinarySearchFunc would copy each entry that it compares, and they are large.
+	if i, known := sort.Find(len(members), func(i int) int { return cmp.Compare(id, members[i].ID) }); known {
 		p = members[i]
 	}
 	if id == self {
@@ -112,6 +114,10 @@ func gossipOf(members []peer.Peer, id, self peer.ID) peer.Peer {
 // addSharedEngines describes each shared engine as it appears through each of its routes, and lists it once, under its owner.
 func addSharedEngines(v fsm.View, d *peers.Directory, all []fsm.SharedEngine, gossip func(peer.ID) peer.Peer, self peer.ID) {
 	d.Shared = map[peer.EngineID]placement.Candidate{}
+	if len(all) == 0 {
+		return
+	}
+
 	site := v.Node(self).Site()
 	nodes := v.Nodes()
 	for _, e := range all {

@@ -44,7 +44,7 @@ func checkStates(stream io.Reader) error {
 	if kind != pushPull {
 		return fmt.Errorf("%w: a stream of type %d", errMalformed, kind)
 	}
-	d := codec.NewDecoder(r, new(codec.MsgpackHandle))
+	d := codec.NewDecoder(r, msgpack)
 	var head pushPullHeader
 	if err := d.Decode(&head); err != nil {
 		return fmt.Errorf("decode header: %w", err)

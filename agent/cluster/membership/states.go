@@ -26,6 +26,9 @@ import (
 // pushPull is the type byte of memberlist's state exchange.
 const pushPull = 6
 
+// msgpack is memberlist's encoding. A handle analyzes each type once, which costs more than a small message, so all share one.
+var msgpack = new(codec.MsgpackHandle)
+
 // pushPullHeader precedes the states in memberlist's protocol.
 type pushPullHeader struct {
 	Nodes        int
@@ -144,7 +147,7 @@ func (t *transport) queryStates(ctx context.Context) ([]nodeState, error) {
 // newStateQuery returns a push/pull request without any state of its own.
 func newStateQuery() (*stateQuery, error) {
 	request := bytes.NewBuffer([]byte{pushPull})
-	if err := codec.NewEncoder(request, new(codec.MsgpackHandle)).Encode(pushPullHeader{}); err != nil {
+	if err := codec.NewEncoder(request, msgpack).Encode(pushPullHeader{}); err != nil {
 		return nil, fmt.Errorf("encode query: %w", err)
 	}
 	return &stateQuery{in: request, done: make(chan struct{})}, nil
@@ -155,7 +158,7 @@ func decodeStates(answer []byte) ([]nodeState, error) {
 	if len(answer) == 0 || answer[0] != pushPull {
 		return nil, errors.New("memberlist returned no states")
 	}
-	d := codec.NewDecoder(bytes.NewReader(answer[1:]), new(codec.MsgpackHandle))
+	d := codec.NewDecoderBytes(answer[1:], msgpack)
 	var head pushPullHeader
 	if err := d.Decode(&head); err != nil {
 		return nil, fmt.Errorf("decode header: %w", err)

@@ -247,7 +247,7 @@ func (p *pings) close() ([]*memberlist.Packet, error) {
 	var acks []*memberlist.Packet
 	for seq := range p.sent {
 		b := bytes.NewBuffer([]byte{typeAck})
-		if err := codec.NewEncoder(b, new(codec.MsgpackHandle)).Encode(sequence{seq}); err != nil {
+		if err := codec.NewEncoder(b, msgpack).Encode(sequence{seq}); err != nil {
 			return acks, fmt.Errorf("encode ack: %w", err)
 		}
 		acks = append(acks, &memberlist.Packet{Buf: b.Bytes(), From: memoryAddr{}, Timestamp: time.Now()})
@@ -263,7 +263,7 @@ func pingIn(packet []byte) (seq uint32, ok bool) {
 		return 0, false
 	}
 	var s sequence
-	if err := codec.NewDecoderBytes(all[0][1:], new(codec.MsgpackHandle)).Decode(&s); err != nil {
+	if err := codec.NewDecoderBytes(all[0][1:], msgpack).Decode(&s); err != nil {
 		return 0, false
 	}
 	return s.SeqNo, true

@@ -85,7 +85,7 @@ func withExports(t *testing.T, first, second string, test func(t *testing.T, m *
 }
 
 func TestRunSparesAnotherRunsTemporaryFileWhateverItsName(t *testing.T) {
-	for _, temporary := range []string{"tmp.Xq3zK1", "out/tmp.Xq3zK1", "out/.b.json.Xq3zK1", "out/sedXq3zK1", "tmp.Xq3zK1/rows", "out/a.csv.tmp"} {
+	for _, temporary := range []string{"tmp.Xq3zK1", "out/tmp.Xq3zK1", "out/.b.json.Xq3zK1", "out/sedXq3zK1", "tmp.Xq3zK1/rows", "out/b.tmp"} {
 		for _, succeeds := range []bool{true, false} {
 			t.Run(fmt.Sprint(temporary, "/", succeeds), func(t *testing.T) {
 				withExports(t, "out/*.csv", "out/b.json", func(t *testing.T, m *machine, a, b *Run) {
@@ -103,6 +103,61 @@ func TestRunSparesAnotherRunsTemporaryFileWhateverItsName(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestRetryBesideAnotherRunDoesNotAppendToItsEarlierTemporaryFile(t *testing.T) {
+	for name, test := range map[string]struct{ declared, temporary string }{
+		"an added extension":    {"a.csv", "a.csv.tmp"},
+		"a replaced extension":  {"a.csv", "a.part"},
+		"a pattern":             {"*.csv", "a.csv.tmp"},
+		"a name in other cases": {"a.csv", "A.TMP"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withExports(t, test.declared, "b.json", func(t *testing.T, m *machine, a, b *Run) {
+				m.write(test.temporary, "row\n")
+				_, err := m.endProgram(a, false, false)
+				testkit.OK(t, err)
+				if got, want := fmt.Sprint(m.aside()), "["+test.temporary+"=row\n]"; got != want {
+					t.Errorf("%q is set aside, want %q", got, want)
+				}
+
+				retry := m.beginProgramOf("a", RunConfig{Writes: []string{"documents/" + test.declared}})
+				earlier, _ := os.ReadFile(m.at(test.temporary))
+				m.write(test.temporary, string(earlier)+"row\n")
+				testkit.OK(t, os.Rename(m.at(test.temporary), m.at("a.csv")))
+				_, err = m.endProgram(retry, true, false)
+				testkit.OK(t, err)
+				m.wantFiles("a.csv", "row\n")
+
+				_, err = m.endProgram(b, true, false)
+				testkit.OK(t, err)
+			})
+		})
+	}
+}
+
+func TestRunLeavesATemporaryFileThatMayBeAnothersAlthoughItIsNamedAfterItsOwn(t *testing.T) {
+	for name, test := range map[string]struct {
+		declared string
+		succeeds bool
+	}{
+		"it is named after both": {"b.csv", false},
+		"the first run succeeds": {"c.csv", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withExports(t, "b.xlsx", test.declared, func(t *testing.T, m *machine, a, b *Run) {
+				m.write("b.tmp", "first\n")
+				_, err := m.endProgram(a, test.succeeds, false)
+				testkit.OK(t, err)
+
+				m.write("b.tmp", m.file("b.tmp")+"last\n")
+				testkit.OK(t, os.Rename(m.at("b.tmp"), m.at(test.declared)))
+				_, err = m.endProgram(b, true, false)
+				testkit.OK(t, err)
+				m.wantFiles(test.declared, "first\nlast\n")
+			})
+		})
 	}
 }
 

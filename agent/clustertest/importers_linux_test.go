@@ -261,7 +261,6 @@ func TestConcurrentExportsEndAsInOneDirectory(t *testing.T) {
 				rows := map[string]int{"a": 3, "b": 200}
 				export := func(dir, task string, rows int) error {
 					name := filepath.Join(dir, fmt.Sprintf(temporary, task))
-					os.Remove(name) // As in one directory, a failed attempt may have left it.
 					for i := range rows {
 						testkit.OK(t, appendTo(name, fmt.Sprintln(task, i)))
 						time.Sleep(time.Second)

@@ -81,6 +81,18 @@ func (v View) Draft() *Draft {
 	return d
 }
 
+// PreviewTransaction is like Preview for the commands of a transaction. Its result has the whole configuration, and the license.
+func (v View) PreviewTransaction(commands []Command) (View, error) {
+	d := v.Draft()
+	err := d.Finish(commands)
+
+	// The license comes last, because the commit tries the commands without it too.
+	if l := v.License(); l != nil {
+		d.t.put(tableLicense, l)
+	}
+	return d.View(), err
+}
+
 // View returns the draft's present state. It has no runs, files, tokens or seats.
 func (d *Draft) View() View {
 	return View{txn: d.t.txn.Snapshot(), rev: d.t.rev, now: d.t.now, lastChanges: d.t.last, tasks: newTaskList()}

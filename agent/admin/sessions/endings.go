@@ -105,10 +105,7 @@ func stateAfter(v fsm.View, commands []fsm.Command) (fsm.View, error) {
 			return v.Preview(commands...)
 		}
 	}
-
-	draft := v.Draft()
-	err := draft.Finish(commands)
-	return draft.View(), err
+	return v.PreviewTransaction(commands)
 }
 
 func concernsUsers(cmd fsm.Command) bool {

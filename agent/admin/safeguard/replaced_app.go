@@ -31,6 +31,14 @@ func ReplacedApp(l locale.Locale, app string, last api.Deployment, actor string,
 		return nil
 	}
 
-	return question(l.T("this replaces app %s and keeps its users and data, but %s; give a different project another name",
-		app, strings.Join(signs, ", ")))
+	text := l.T("this replaces app %s and keeps its users and data, but %s; give a different project another name",
+		app, strings.Join(signs, ", "))
+
+	// Either sign alone is routine in a pipeline: it gets a new token, or its app a new title. If that stopped it, it would get --yes
+	// permanently, which also waives the questions about the app's data.
+	hasOtherAuthor := last.By != "" && last.By != actor
+	if hasOtherAuthor && old != next {
+		return lockout(text)
+	}
+	return question(text)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -67,4 +68,28 @@ func TestDrainNamesTheApplicationsThatLoseTheirLastEngine(t *testing.T) {
 	}
 
 	expectCaution(t, "with a scope", LastEngines(locale.Locale{}, cluster(same), "n2", "", true), "an application loses")
+}
+
+func TestOnlyAnotherAuthorsDifferentProjectStopsAScript(t *testing.T) {
+	sales := apps.Identity{Title: "Sales", Kind: "streamlit", File: "app.py"}
+	retitled := apps.Identity{Title: "Salaries", Kind: "streamlit", File: "app.py"}
+	rewritten := apps.Identity{Title: "Sales", Kind: "shiny", File: "app.R"}
+
+	for name, tt := range map[string]struct {
+		lastBy string
+		next   apps.Identity
+		want   string
+	}{
+		"another author and title":     {"token:other", retitled, api.AskAlways},
+		"another author and kind":      {"token:other", rewritten, api.AskAlways},
+		"a pipeline changes its title": {"token:ci", retitled, api.AskPerson},
+		"a pipeline changes its kind":  {"token:ci", rewritten, api.AskPerson},
+		"a pipeline has a new token":   {"token:other", sales, api.AskPerson},
+		"the last author is unknown":   {"", retitled, api.AskPerson},
+	} {
+		got := ReplacedApp(locale.Locale{}, "dashboard", api.Deployment{By: tt.lastBy}, "token:ci", sales, tt.next)
+		if len(got) != 1 || got[0].Ask != tt.want {
+			t.Errorf("%s: the cautions are %v, want one that asks %q", name, got, tt.want)
+		}
+	}
 }

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"net/http"
 	"net/url"
 	"strings"
 
@@ -110,8 +109,7 @@ type portalPage struct {
 
 func portal(v *request) (*pageModel, error) {
 	enabled, err := v.api.Setting(v.ctx(), "portal.enabled")
-	// The setting does not exist until the cluster is fully upgraded, so "not found" is not an error.
-	if err != nil && !hasStatus(err, http.StatusNotFound) {
+	if err != nil {
 		return nil, err
 	}
 	s := &pageModel{

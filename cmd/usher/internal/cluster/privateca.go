@@ -12,7 +12,7 @@ import (
 
 func privateCAs(c *command.Call) (api.List[api.PrivateCA], error) {
 	all, err := command.ListAll(c, c.API.PrivateCAs)
-	if err == nil && len(all.Items) == 0 || command.IsCode(err, api.CodeNotFound) {
+	if err == nil && len(all.Items) == 0 {
 		err = command.Failed("usher application set NAME --https creates one for a private host name", "the doors have no private CA")
 	}
 	return all, err

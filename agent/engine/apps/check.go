@@ -99,8 +99,7 @@ func Describe(folder fs.FS, files, dirs []string) (r Record, err error) {
 	s, err := settingsIn(folder)
 	c := &Config{Kinds: standardKinds()}
 	if _, standard := c.Kinds[s.Kind]; err == nil && (standard || s.Kind == "") {
-		top := slices.DeleteFunc(slices.Clone(files), func(f string) bool { return strings.Contains(f, "/") })
-		if _, err = c.identify(readerOf(folder), top, s); errors.Is(err, errUnidentified) {
+		if _, err = c.identify(readerOf(folder), files, s); errors.Is(err, errUnidentified) {
 			r, err = detect(folder, files, s)
 		}
 	}

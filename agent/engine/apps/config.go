@@ -280,6 +280,8 @@ func (c *Config) identify(read fileReader, files []string, s settings) (settings
 	if s.Refresh != nil && s.Kind == "static" && len(c.Kinds[s.Kind].Command) == 0 {
 		return s.asReport(), nil
 	}
+
+	files = slices.DeleteFunc(slices.Clone(files), func(f string) bool { return strings.Contains(f, "/") })
 	script := cmp.Or(s.File, "app.py")
 	source, err := read(filepath.ToSlash(filepath.Clean(script)))
 	if errors.Is(err, fs.ErrNotExist) {

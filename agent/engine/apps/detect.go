@@ -43,8 +43,7 @@ func IdentityOf(files []string, read fileReader) Identity {
 	text, _ := read(settingsFile) // Missing or invalid settings name nothing.
 	s, _ := parseForAnyNode(text)
 
-	top := slices.DeleteFunc(slices.Clone(files), func(f string) bool { return strings.Contains(f, "/") })
-	found, err := (&Config{Kinds: standardKinds()}).identify(read, top, s)
+	found, err := (&Config{Kinds: standardKinds()}).identify(read, files, s)
 	if err != nil {
 		r := readRecord(read)
 		return Identity{s.Title, cmp.Or(s.Kind, r.Kind), cmp.Or(s.File, r.File)}

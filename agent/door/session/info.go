@@ -36,8 +36,7 @@ type Info struct {
 // List returns the local sessions that keep accepts, oldest first. A nil keep accepts all. keep must not call the owner.
 func (o *Owner) List(keep func(Info) bool) []Info {
 	var out []Info
-	o.table.each(func(r *Session) {
-		s := o.infoOf(r)
+	o.Each(func(s Info) {
 		if keep == nil || keep(s) {
 			out = append(out, s)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -132,10 +133,7 @@ func watchMembers(c *command.Call) error {
 			c.Warn("the agent does not respond; waiting for it")
 		}
 
-		select {
-		case <-time.After(c.Poll / 5):
-		case <-c.Ctx.Done():
-		}
+		_ = cadence.Sleep(c.Ctx, c.Poll/5) // The next round notices an interrupt.
 	}
 }
 

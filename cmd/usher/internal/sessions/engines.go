@@ -102,7 +102,6 @@ func engineURLSpec(c *command.Call, s *api.ApplicationSpec) error {
 			return command.Usage("add --engine URL", "--node and --tag select the nodes for --engine, but the application has no engine URL")
 		}
 		s.EngineNodes, s.EngineTags = nil, nil
-		return nil
 	}
 	return nil
 }

@@ -112,9 +112,9 @@ func (run *Run) unwatch() {
 	}
 }
 
-// MayHaveConsumed reports whether the run is a program that declares paths in both kinds of library. A failure takes back its output,
+// mayHaveConsumed reports whether the run is a program that declares paths in both kinds of library. A failure takes back its output,
 // but not its changes to the input, so a retry would succeed without those results.
-func (run *Run) MayHaveConsumed() bool {
+func (run *Run) mayHaveConsumed() bool {
 	hasOutput := slices.ContainsFunc(run.parts, func(p *runFiles) bool { return len(p.writes) > 0 })
 	hasInput := slices.ContainsFunc(run.watched, func(w watchedFolder) bool { return len(w.writes) > 0 })
 	return run.cfg.Program && hasOutput && hasInput

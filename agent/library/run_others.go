@@ -22,13 +22,20 @@ import (
 // spare reports whether a new, undeclared file may be another run's temporary file. If so, it tells the runs in the folder, because the
 // last of them to end would otherwise be blamed for a file that an earlier one has left. The caller holds r.runsMu.
 func (p *runFiles) spare(path string) bool {
-	// A failed run's retry would append to its temporary file, and publish those rows twice. But a file such as b.tmp may also be that of
-	// a run which declares b.csv beside this one's b.xlsx, and which would then succeed without its beginning.
-	isRival := func(other *runFiles) bool { return other != p && other.isNamedAfterOutput(path) }
-	isOwn := p.isNamedAfterOutput(path) && !slices.ContainsFunc(slices.Collect(maps.Values(p.r.runs)), isRival)
-	isUndone := p.keeping != folder.Keeping{}
-	if p.isPublished(path) || isUndone && isOwn {
+	if p.isPublished(path) {
 		return false
+	}
+
+	// A failed run's retry would append to its temporary file, and publish those rows twice.
+	isUndone := p.keeping != folder.Keeping{}
+	if isUndone && p.isNamedAfterOutput(path) {
+		isRival := func(other *runFiles) bool { return other != p && other.isNamedAfterOutput(path) }
+		if !slices.ContainsFunc(slices.Collect(maps.Values(p.r.runs)), isRival) {
+			return false
+		}
+
+		// b.tmp may be that of a run which declares b.csv beside this one's b.xlsx, and which would succeed without its beginning.
+		p.disputed = path
 	}
 
 	p.r.mu.Lock()
@@ -47,6 +54,10 @@ func (p *runFiles) spare(path string) bool {
 // isNamedAfterOutput reports whether a name differs from a declared one only in its last extension, as out/a.csv.tmp and out/a.tmp do
 // from out/a.csv.
 func (p *runFiles) isNamedAfterOutput(name string) bool {
+	if path.Ext(name) == "" { // Any run may get salesXq3zK1 from mktemp, although it would match sales*.csv.
+		return false
+	}
+
 	stemOf := func(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
 	stem := stemOf(fsm.FoldPath(name))
 

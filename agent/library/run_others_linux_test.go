@@ -122,6 +122,10 @@ func TestRetryBesideAnotherRunDoesNotAppendToItsEarlierTemporaryFile(t *testing.
 					t.Errorf("%q is set aside, want %q", got, want)
 				}
 
+				if a.ForbidsRetry() {
+					t.Error("ForbidsRetry = true, although the run has left nothing")
+				}
+
 				retry := m.beginProgramOf("a", RunConfig{Writes: []string{"documents/" + test.declared}})
 				earlier, _ := os.ReadFile(m.at(test.temporary))
 				m.write(test.temporary, string(earlier)+"row\n")
@@ -137,25 +141,31 @@ func TestRetryBesideAnotherRunDoesNotAppendToItsEarlierTemporaryFile(t *testing.
 	}
 }
 
-func TestRunLeavesATemporaryFileThatMayBeAnothersAlthoughItIsNamedAfterItsOwn(t *testing.T) {
+func TestRunLeavesAFileThatMayBeAnothersAndForbidsARetryThatCouldAppendToIt(t *testing.T) {
 	for name, test := range map[string]struct {
-		declared string
-		succeeds bool
+		first, second, temporary string
+		succeeds, forbidsRetry   bool
 	}{
-		"it is named after both": {"b.csv", false},
-		"the first run succeeds": {"c.csv", true},
+		"it is named after both":  {"b.xlsx", "b.csv", "b.tmp", false, true},
+		"the other is compressed": {"b.csv", "b.csv.gz", "b.csv.tmp", false, true},
+		"the first run succeeds":  {"b.xlsx", "c.csv", "b.tmp", true, false},
+		"mktemp has named it":     {"b*.xlsx", "c.csv", "bXq3zK1", false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withExports(t, "b.xlsx", test.declared, func(t *testing.T, m *machine, a, b *Run) {
-				m.write("b.tmp", "first\n")
-				_, err := m.endProgram(a, test.succeeds, false)
+			withExports(t, test.first, test.second, func(t *testing.T, m *machine, a, b *Run) {
+				m.write(test.temporary, "first\n")
+				output, err := m.endProgram(a, test.succeeds, false)
 				testkit.OK(t, err)
+				saysSo := strings.Contains(output, "not retried") && strings.Contains(output, test.temporary)
+				if a.ForbidsRetry() != test.forbidsRetry || saysSo != test.forbidsRetry {
+					t.Errorf("ForbidsRetry = %t with the output %q, want %t", a.ForbidsRetry(), output, test.forbidsRetry)
+				}
 
-				m.write("b.tmp", m.file("b.tmp")+"last\n")
-				testkit.OK(t, os.Rename(m.at("b.tmp"), m.at(test.declared)))
+				m.write(test.temporary, m.file(test.temporary)+"last\n")
+				testkit.OK(t, os.Rename(m.at(test.temporary), m.at(test.second)))
 				_, err = m.endProgram(b, true, false)
 				testkit.OK(t, err)
-				m.wantFiles(test.declared, "first\nlast\n")
+				m.wantFiles(test.second, "first\nlast\n")
 			})
 		})
 	}

@@ -77,16 +77,24 @@ func TestOnlyADirectRunPublishesAfterItIsEnded(t *testing.T) {
 	}
 }
 
-// consumer is the FileChanges of a program that declares paths in both kinds of library.
-type consumer struct{ slowFlush }
+// unsafeRetry is the FileChanges of a program whose end leaves files with which a retry could get wrong results.
+type unsafeRetry struct {
+	slowFlush
+	isClosed bool
+}
 
-func (*consumer) MayHaveConsumed() bool { return true }
+func (u *unsafeRetry) Close(bool) string {
+	u.isClosed = true
+	return ""
+}
 
-func TestFailedProgramThatMayHaveConsumedItsInputIsNotRetried(t *testing.T) {
+func (u *unsafeRetry) ForbidsRetry() bool { return u.isClosed }
+
+func TestFailedProgramIsNotRetriedIfItsFilesForbidIt(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.nodes[0]
-		m.files = func(Job) FileChanges { return &consumer{} }
+		m.files = func(Job) FileChanges { return &unsafeRetry{} }
 		m.work = func(context.Context, Job) Outcome { return Outcome{Err: errors.New("the source is down")} }
 
 		task := one("import")

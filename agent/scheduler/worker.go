@@ -342,11 +342,6 @@ func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, p
 	left, _ := files.(interface{ LeftChanges() bool })
 	out.unpublished = flushing.Err() != nil || left != nil && left.LeftChanges()
 
-	// A retry would succeed without the results that this failure takes back.
-	if consumer, ok := files.(interface{ MayHaveConsumed() bool }); ok && out.Err != nil && consumer.MayHaveConsumed() {
-		out.Permanent = true
-	}
-
 	// The work of a direct run may have succeeded, but a canceled run must not start its dependents.
 	if j.Files.Direct && out.Err == nil && errors.Is(context.Cause(ctx), errCanceled) {
 		out.Err = errCanceled
@@ -354,6 +349,11 @@ func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, p
 
 	if note := files.Close(errors.Is(context.Cause(ctx), errStopped)); note != "" {
 		out.Output = j.withNote(note, out.Output)
+	}
+
+	// Only Close finds out what a failure leaves behind.
+	if closed, ok := files.(interface{ ForbidsRetry() bool }); ok && out.Err != nil && closed.ForbidsRetry() {
+		out.Permanent = true
 	}
 	return out, published
 }

@@ -3,6 +3,7 @@ package files
 import (
 	"io"
 	"io/fs"
+	"math"
 	"slices"
 	"strings"
 
@@ -15,13 +16,13 @@ import (
 
 // replacementCautions returns the cautions about replacing an app with the files in want.
 func (h *handlers) replacementCautions(c *rest.Call, f appFolder, want []fsm.FileChange) []api.Caution {
-	earlier := Deployments(f.view, f.name, 1)
+	earlier := Deployments(f.view, f.name, math.MaxInt)
 	if len(earlier) == 0 {
 		return nil
 	}
 
 	old := h.identityOf(c, f.name, f.view.FilesAt(f.library, f.name, f.view.Revision()))
-	return safeguard.ReplacedApp(c.Locale(), f.name, earlier[0], c.Caller.Actor(c.Self()).String(), old, h.identityOf(c, f.name, want))
+	return safeguard.ReplacedApp(c.Locale(), f.name, earlier, c.Caller.Actor(c.Self()).String(), old, h.identityOf(c, f.name, want))
 }
 
 // identityOf is apps.IdentityOf for an app with the given files.

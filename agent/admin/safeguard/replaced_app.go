@@ -2,6 +2,7 @@ package safeguard
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,9 +12,10 @@ import (
 )
 
 // ReplacedApp returns a question if a deployment by the actor looks like another project than the app's last one. Two projects may simply
-// have the same name, and the second would get the users and the data of the first.
-func ReplacedApp(l locale.Locale, app string, last api.Deployment, actor string, old, next apps.Identity) []api.Caution {
+// have the same name, and the second would get the users and the data of the first. earlier begins with that last deployment.
+func ReplacedApp(l locale.Locale, app string, earlier []api.Deployment, actor string, old, next apps.Identity) []api.Caution {
 	var signs []string
+	last := earlier[0]
 	if last.By != actor {
 		by := cmp.Or(last.ByName, last.By, l.T("someone else"))
 		signs = append(signs, l.T("it was last deployed by %s at %s", by, last.At.UTC().Format(time.DateTime+"Z")))
@@ -34,10 +36,10 @@ func ReplacedApp(l locale.Locale, app string, last api.Deployment, actor string,
 	text := l.T("this replaces app %s and keeps its users and data, but %s; give a different project another name",
 		app, strings.Join(signs, ", "))
 
-	// Either sign alone is routine in a pipeline: it gets a new token, or its app a new title. If that stopped it, it would get --yes
-	// permanently, which also waives the questions about the app's data.
-	hasOtherAuthor := last.By != "" && last.By != actor
-	if hasOtherAuthor && old != next {
+	// A pipeline routinely gets a new token, gives its app a new title, or deploys after someone's rollback. If that stopped it, it would
+	// get --yes permanently, which also waives the questions about the app's data.
+	isStranger := last.By != "" && !slices.ContainsFunc(earlier, func(d api.Deployment) bool { return d.By == actor })
+	if isStranger && old != next {
 		return lockout(text)
 	}
 	return question(text)

@@ -76,18 +76,24 @@ func TestOnlyAnotherAuthorsDifferentProjectStopsAScript(t *testing.T) {
 	rewritten := apps.Identity{Title: "Sales", Kind: "shiny", File: "app.R"}
 
 	for name, tt := range map[string]struct {
-		lastBy string
-		next   apps.Identity
-		want   string
+		by   []string // the latest first
+		next apps.Identity
+		want string
 	}{
-		"another author and title":     {"token:other", retitled, api.AskAlways},
-		"another author and kind":      {"token:other", rewritten, api.AskAlways},
-		"a pipeline changes its title": {"token:ci", retitled, api.AskPerson},
-		"a pipeline changes its kind":  {"token:ci", rewritten, api.AskPerson},
-		"a pipeline has a new token":   {"token:other", sales, api.AskPerson},
-		"the last author is unknown":   {"", retitled, api.AskPerson},
+		"another author and title":     {[]string{"token:other"}, retitled, api.AskAlways},
+		"another author and kind":      {[]string{"token:other", "local:root"}, rewritten, api.AskAlways},
+		"a pipeline changes its title": {[]string{"token:ci"}, retitled, api.AskPerson},
+		"a pipeline changes its kind":  {[]string{"token:ci"}, rewritten, api.AskPerson},
+		"a pipeline has a new token":   {[]string{"token:other"}, sales, api.AskPerson},
+		"a pipeline was rolled back":   {[]string{"local:root", "token:ci"}, retitled, api.AskPerson},
+		"the last author is unknown":   {[]string{""}, retitled, api.AskPerson},
 	} {
-		got := ReplacedApp(locale.Locale{}, "dashboard", api.Deployment{By: tt.lastBy}, "token:ci", sales, tt.next)
+		var earlier []api.Deployment
+		for _, by := range tt.by {
+			earlier = append(earlier, api.Deployment{By: by})
+		}
+
+		got := ReplacedApp(locale.Locale{}, "dashboard", earlier, "token:ci", sales, tt.next)
 		if len(got) != 1 || got[0].Ask != tt.want {
 			t.Errorf("%s: the cautions are %v, want one that asks %q", name, got, tt.want)
 		}

@@ -130,7 +130,7 @@ fingerprint() {
   usher 1 --output json node list | grep '"id"' | sort
 }
 
-central() { usher "$1" --output json central show | sed -n 's/.*"name": "n\([0-9]\)".*/\1/p'; }
+central() { usher "$1" central show | sed -n 's/^central  *n\([0-9]\).*/\1/p'; }
 
 # write N VALUE [TIMEOUT] changes a setting that does not affect this test, through node N.
 write() { usher "$1" --timeout "${3:-10s}" setting set engine.max_sessions "$2" >/dev/null 2>&1; }

@@ -43,16 +43,14 @@ func (p *Projection) watchDirectory(ctx context.Context) {
 	}
 }
 
-// openDirectory returns a client for an LDAP provider. It decrypts the service account's password.
-func (p *Projection) openDirectory(v fsm.View, row *fsm.Provider) (*ldap.Directory, error) {
+// openDirectory returns a client for an LDAP provider. It decrypts the service account's password. groups is ldap.Config.Groups.
+func (p *Projection) openDirectory(v fsm.View, row *fsm.Provider, groups ...string) (*ldap.Directory, error) {
 	c := directoryConfig(row)
 	var err error
 	if c.BindPassword, err = p.providerSecret(v, row); err != nil {
 		return nil, err
 	}
-	inputs := grantInputsIn(v)
-	c.Groups = slices.Sorted(maps.Keys(inputs.groupsNamed()))
-	c.Dial, c.Now = p.egress.DialContext, p.Now
+	c.Groups, c.Dial, c.Now = groups, p.egress.DialContext, p.Now
 	return ldap.New(c)
 }
 
@@ -70,7 +68,9 @@ func (p *Projection) TryDirectory(
 	case row == nil || row.Kind != fsm.ProviderLDAP:
 		return fmt.Errorf("there is no LDAP provider %.64q", provider)
 	}
-	d, err := p.openDirectory(v, row)
+
+	inputs := grantInputsIn(v)
+	d, err := p.openDirectory(v, row, slices.Sorted(maps.Keys(inputs.groupsNamed()))...)
 	if err != nil {
 		return err
 	}

@@ -277,7 +277,8 @@ func (f *Folder) movedBehind(targets map[string]string, records []record, skippe
 		to := targets[link] + strings.TrimPrefix(r.Path, link)
 		info, err := f.root.Lstat(to)
 		isIgnored := f.cfg.Ignores != nil && f.cfg.Ignores(to)
-		moved[link] = err == nil && statOf(info).Inode == r.Inode && !isIgnored
+		isSame := err == nil && statOf(info).Inode == r.Inode && !f.IsCreatedAfter(to, r.stat()) // A new file may reuse the number.
+		moved[link] = isSame && !isIgnored
 	}
 	return moved
 }

@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
@@ -60,7 +61,7 @@ func TestPartialScansReportTheSameAsWholeScans(t *testing.T) {
 					os.Rename(away, at)
 				case 7:
 					os.RemoveAll(at)
-					os.Symlink("nowhere", at)
+					os.Symlink("no/where", at) // A write must not create the target, which could get the removed file's inode number.
 				case 8:
 					b.Put(b.files([]string{[]string{from, DirEntryOf(from)}[rng.IntN(2)], []string{"", "text"}[rng.IntN(2)]}))
 				}
@@ -73,6 +74,22 @@ func TestPartialScansReportTheSameAsWholeScans(t *testing.T) {
 			if want.Took, want.Whole = got.Took, false; !reflect.DeepEqual(got, want) {
 				t.Fatalf("seed %d, round %d: after %q\nScanAnnounced = %+v\nwant %+v", seed, round, done, got, want)
 			}
+		}
+	}
+}
+
+func TestNewFileThatReusesAnInodeHasNotMovedBehindALink(t *testing.T) {
+	b := open(t, t.TempDir())
+	b.put("target", "text")
+	info, err := os.Lstat(filepath.Join(b.dir, "target"))
+	testkit.OK(t, err)
+	is := statOf(info)
+
+	for recorded, want := range map[int64]bool{is.Touched: true, is.Touched - int64(time.Hour): false} {
+		old := record{File: File{Path: "link"}, Inode: is.Inode, Touched: recorded}
+		moved := b.movedBehind(map[string]string{"link": "target"}, []record{old}, Skipped{"link": NotRegular})
+		if moved["link"] != want {
+			t.Errorf("a file that was recorded %v before its target changed has moved: %t, want %t", time.Duration(is.Touched-recorded), !want, want)
 		}
 	}
 }

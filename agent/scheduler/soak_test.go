@@ -302,10 +302,17 @@ func attempts(o *fsm.Occurrence) []fsm.Attempt {
 func (s *soak) checkAttempt(d *soakTask, o *fsm.Occurrence, a fsm.Attempt) {
 	l, due := s.launches[a.Fence], o.Due.Time()
 	begun := s.started[a.Fence]
+
+	// Overlapping reloads of one document take turns, so a fault can end an attempt that is still waiting.
+	launchBy := begun.Add(time.Second)
+	if d.task.Overlap == fsm.OverlapAllow {
+		launchBy = a.Ended.Time().Add(time.Second)
+	}
+
 	switch {
 	case l != nil && (a.Started == 0 || l.Attempt != a.Number || l.node != a.Node || !l.Due.Equal(due)):
 		s.errorf("%s due %s: the record is %+v, want it to match the launch %+v", o.Task, due, a, l)
-	case l == nil && a.Started != 0 && !s.hit(a.Node, begun.Add(-time.Second), begun.Add(time.Second)):
+	case l == nil && a.Started != 0 && !s.hit(a.Node, begun.Add(-time.Second), launchBy):
 		s.errorf("%s due %s: attempt %d was started but not launched, want a launch, as node %s was healthy", o.Task, due, a.Number, a.Node)
 	}
 	switch {

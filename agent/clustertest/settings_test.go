@@ -545,10 +545,15 @@ func clusterCases() []settingCase {
 			requires: map[string]string{"engine.circuit_failures": "3"},
 			inEffect: func(c *clusterWithEngines, n *Node) bool {
 				u := c.failFour(n)
+				defer u.Get("/")
+				c.drainOthers(n, true)
+				defer c.drainOthers(n, false)
 				time.Sleep(2 * time.Second)
-				halfOpen := c.engine(n).Health == peer.Healthy
-				u.Get("/")
-				return halfOpen
+
+				// A half-open circuit is listed as unhealthy too, but it lets a new user through.
+				began := time.Now()
+				s := c.NewBrowser(n).Get("/")
+				return s.status == http.StatusOK && s.Node == n.Name && time.Since(began) < time.Second
 			}},
 		{key: "engine.fail_after", value: "1s", serial: true, ownSessions: true,
 			requires: map[string]string{"engine.health_interval": "200ms"},
@@ -667,12 +672,8 @@ func clusterCases() []settingCase {
 
 // failFour makes four requests of two sessions fail at the node's engine, and returns one of the users.
 func (c *clusterWithEngines) failFour(n *Node) browser {
-	for _, other := range c.nodes {
-		if other != n {
-			c.drain(other, true)
-			defer c.drain(other, false)
-		}
-	}
+	c.drainOthers(n, true)
+	defer c.drainOthers(n, false)
 	time.Sleep(200 * time.Millisecond)
 	u := c.NewBrowser(n)
 	u.Get("/")
@@ -684,6 +685,15 @@ func (c *clusterWithEngines) failFour(n *Node) browser {
 	}
 	time.Sleep(10 * time.Millisecond) // for the agent's own request
 	return u
+}
+
+// drainOthers drains or activates all nodes except n.
+func (c *clusterWithEngines) drainOthers(n *Node, on bool) {
+	for _, other := range c.nodes {
+		if other != n {
+			c.drain(other, on)
+		}
+	}
 }
 
 // fillsEngines opens six sessions and reports whether they filled the engines.

@@ -1,13 +1,11 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"net"
 	"os"
 	"path/filepath"
 
-	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/acl"
 	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/library"
@@ -122,7 +120,7 @@ func (a *Agent) appDataLibrary() string {
 				return name
 			}
 		}
-		return filepath.Base(cmp.Or(report.Apps.DataFolder, api.AppDataLibrary)) // Earlier releases report no folder.
+		return filepath.Base(report.Apps.DataFolder)
 	}
 	return ""
 }

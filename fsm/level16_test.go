@@ -5,10 +5,7 @@ import (
 	"testing"
 )
 
-// TestLevel16CommandsGiveTheirRecordedResults continues from the end of the log of level 15. Level 16 is not released, so -update
-// rewrites its files.
-//
-// For each change of a decision, send the command before toLevel, where the result must be that of level 15, and again after it.
+// TestLevel16CommandsGiveTheirRecordedResults continues from the end of the log of level 15.
 func TestLevel16CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-16"))
 	r.next = 1 << 57 // Start above the command IDs that level 15 has used.

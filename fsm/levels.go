@@ -3,14 +3,14 @@ package fsm
 // FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
 // nodes support it.
 //
-// Levels up to 15 are released and must never change. Any change to what Apply decides, including a default, a limit or
-// the text of a rejection, must take effect only if the cluster is at level 16, which is not released yet.
+// Levels up to 16 are released and must never change. Any change to what Apply decides, including a default, a limit or
+// the text of a rejection, must take effect only if the cluster is at level 17, which is not released yet.
 // Otherwise old and new nodes diverge during a rolling upgrade.
-const FeatureLevel = 16
+const FeatureLevel = 17
 
 // StartLevel is the lowest feature level at which an agent serves. Below it, an agent only raises the level, so no code outside this
 // package needs to know what the older levels lacked.
-const StartLevel = 15
+const StartLevel = 16
 
 // Each constant is the first feature level that has a feature. laterSpecs lists the levels of settings. A change that only affects
 // what agents send to each other has its constant beside that protocol.
@@ -21,8 +21,7 @@ const (
 
 	levelLicense = 4 // licenses and seats
 
-	levelRuns  = 5 // canceled runs, triggers, actions other than reloading, task secrets, and rules for running tasks
-	AuditLevel = 5 // the fields of audit rows last changed; digests of nodes that differ in this value cannot be compared
+	levelRuns = 5 // canceled runs, triggers, actions other than reloading, task secrets, and rules for running tasks
 
 	levelClock    = 6 // a clock that can be set
 	LevelKeys     = 6 // results are remembered by Idempotency-Key; see WithKey
@@ -91,9 +90,6 @@ const (
 	levelAuditDefaults = 16 // the audit log shows a setting's default before its first change, and after a reset
 	LevelInterruptions = 16 // direct programs and apps wait for a node that has their unpublished work
 	levelSeatLists     = 16 // a list of users gets seats at once
-	LevelOpenPages     = 16 // a node can list only its sessions that have open pages
-	LevelReadOnlyApps  = 16 // a deployment makes the folder of an app without the key data read-only
-	LevelEscapes       = 16 // every writable library escapes the names that it cannot have
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

@@ -420,6 +420,7 @@ var laterSpecs = map[uint32][]Spec{
 	},
 	15: {},
 	16: {},
+	17: {},
 }
 
 // applicationSettings lists the settings that an application can override, by the feature level that first allowed it. The lists of
@@ -453,6 +454,7 @@ var applicationSettings = map[uint32][]string{
 	14: {"door.redirect_root", "door.url_header", "engine.certificate_authorities", "engine.certificate_names", "engine.identity_groups"},
 	15: {},
 	16: {},
+	17: {},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

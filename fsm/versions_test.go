@@ -87,7 +87,7 @@ func buildReplay(t *testing.T, release released.Release) string {
 	t.Helper()
 	source := release.Source(t.Context(), t)
 	testkit.OK(t, os.CopyFS(filepath.Join(source, "cmd", "replay"), os.DirFS(filepath.Join("testdata", "replay"))))
-	return released.Build(t.Context(), t, source, "./cmd/replay")
+	return release.Build(t.Context(), t, source, "./cmd/replay")
 }
 
 // compareVersions runs script with the replay binary and with this version. Both begin with the snapshot start, or with

@@ -149,7 +149,7 @@ step_race_rest() {
 }
 
 step_upgrade() {
-  local tests='TestRollingUpgrade/a87ab65|TestEveryReleaseDecidesLikeThisVersion/a87ab65|TestDataDirectoriesOfEveryReleaseOpen/c6c2a2d/(together|lost-node)'
+  local tests='TestRollingUpgrade/416bd45|TestEveryReleaseDecidesLikeThisVersion/416bd45|TestDataDirectoriesOfEveryReleaseOpen/c6c2a2d/(together|lost-node)'
   USHER_TESTS=e2e with 'linux checkout' gotest -run "$tests" ./cmd/usher ./fsm
 }
 

@@ -362,7 +362,6 @@ func accessTable() map[string]accessRule {
 		"PUT /v1/apps/{app}/secrets/{name}":    {role: authors, scoped: true},
 		"DELETE /v1/apps/{app}/secrets/{name}": {role: authors, scoped: true},
 		"POST /v1/internal/apps":               {peers: "server"},
-		"GET /v1/internal/refresh-options":     {peers: "server"},
 		"POST /v1/internal/pause":              {peers: "server"},
 		"POST /v1/internal/app-data":           {peers: "server"},
 

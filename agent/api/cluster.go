@@ -265,7 +265,7 @@ type Whoami struct {
 	Rule    string    `json:"rule,omitempty"` // the entry of sign_in.roles that gives a user the role
 	Expires time.Time `json:"expires,omitzero"`
 	Node    Ref       `json:"node"` // the responding node
-	// AgentLevel is the highest feature level that the responding agent supports. It is 0 below level 16.
+	// AgentLevel is the highest feature level that the responding agent supports.
 	AgentLevel int `json:"agent_level,omitempty"`
 
 	// Documents, Tags and Tasks are what the token is limited to, as in Token.

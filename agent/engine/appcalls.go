@@ -30,8 +30,7 @@ type AppsReport struct {
 	OwnHosts      bool `json:"own_hosts,omitempty"`      // likewise
 	Refreshes     bool `json:"refreshes,omitempty"`      // likewise
 
-	RefreshOptions bool `json:"refresh_options,omitempty"` // it knows refresh.incremental and refresh.live
-	ReadOnly       bool `json:"read_only,omitempty"`       // it can make an app's folder read-only
+	ReadOnly bool `json:"read_only,omitempty"` // it can make an app's folder read-only
 
 	Retiring string `json:"retiring,omitempty"` // after POST retire, the engine's version
 }

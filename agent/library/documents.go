@@ -25,7 +25,7 @@ func (r *replica) escapes(dir, name string) bool {
 		other := spellingOf(v, r.id, dir+"/"+name)
 		hasOtherCase := other != "" && other != dir+"/"+name
 		return !folder.IsPortable(name) || hasOtherCase || isStored()
-	case v.FeatureLevel() < fsm.LevelEscapes, folder.IsPortable(name):
+	case folder.IsPortable(name):
 		return false
 	case r.isWritable(): // If escaping makes the path too long, the warning should show the name that its writer knows.
 		return fsm.CheckPath(folder.EscapeIn(dir, name)) == nil

@@ -62,9 +62,9 @@ func TestEscapingLeavesIgnoredNamesAndChangesOfCaseAlone(t *testing.T) {
 	})
 }
 
-func TestEscapingBeginsAtLevel16AndKeepsStoredNames(t *testing.T) {
+func TestNamesThatLookEscapedStayApartFromEscapedOnes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newClusterAt(t, 2, fsm.LevelEscapes-1)
+		c := newClusterAt(t, 2, fsm.FeatureLevel)
 		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 		a, b := c.machine(1), c.machine(2)
 		a.start(c)
@@ -79,14 +79,6 @@ func TestEscapingBeginsAtLevel16AndKeepsStoredNames(t *testing.T) {
 		a.write("d/10:30/a", "waits too")
 		sleepAndSettle(time.Minute)
 		stored := []string{"%esc%10%3A30", "%esc%a%3A/b", "d/%esc%%25esc%2510%253%4130", "%esc%~plain"}
-		c.wantPaths(stored...)
-		a.wantReport("2 files are not published")
-
-		for _, n := range c.View().Nodes() {
-			c.mustApply(&fsm.ReportNode{ID: n.ID, Addr: n.Addr, FeatureLevel: fsm.LevelEscapes, Boot: n.Boot + 1})
-		}
-		c.mustApply(&fsm.RaiseFeatureLevel{To: fsm.LevelEscapes})
-		sleepAndSettle(2 * time.Minute)
 		c.wantPaths(append(stored, "%esc%~10%3A30", "d/%esc%10%3A30/a")...)
 		for _, m := range []*machine{a, b} {
 			m.wantFiles(append(files, "10:30", "waits", "d/10:30/a", "waits too")...)

@@ -269,6 +269,6 @@ func explanation(s Strategy, c *Candidate, reason Reason) Explanation {
 	return Explanation{
 		Engine: c.Engine, NodeName: c.NodeName, Eligible: reason == "", Reason: reason, Sessions: c.Load.Sessions + c.Unreported,
 		Weight: int(weightOf(c.Weight)), Usage: c.Load.Usage, Score: Score(s, c), Loaded: c.Loaded,
-		Spare: 1000 - max(c.Load.Usage.Permille(), c.Load.CPUPermille, c.Load.Permille), // older agents report no usage
+		Spare: 1000 - c.Load.Usage.Permille(),
 	}
 }

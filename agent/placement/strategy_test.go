@@ -382,8 +382,7 @@ func TestExplainListsEligibleEnginesFirstWithReasons(t *testing.T) {
 	cs[5].Load.Usage = peer.Usage{Signal: peer.SignalMemory, Saturated: true}
 	ruledOut := func(c *Candidate) Reason { return map[peer.EngineID]Reason{"g/x": "rule"}[c.Engine] }
 	cs[2].Health = peer.Dead
-	// This engine has an older agent, which reports only its CPU.
-	cs[3].State, cs[3].Load.Usage, cs[3].Load.CPUPermille = peer.StateDraining, peer.Usage{}, 980
+	cs[3].State, cs[3].Load.Usage = peer.StateDraining, peer.Usage{Pressure: 980, Signal: peer.SignalCPU}
 	cs[4].Load.Sessions, cs[4].Weight = 12, 400
 	var b bytes.Buffer
 	testkit.OK(t, writeTable(&b, Explain(LeastLoaded{}, cs, ruledOut)))

@@ -98,7 +98,7 @@ func comparePlaces(a *Worker, engineA string, b *Worker, engineB string) int {
 // for its CPU and memory, but is not affected by their other signals.
 func loadAt(w *Worker, engine string) (permille int, saturated bool) {
 	if e, ok := w.Load.Engine(engine); ok {
-		return max(e.Usage.Permille(), w.Load.CPUPermille), e.Usage.Saturated // include the CPU, because older agents report no usage
+		return e.Usage.Permille(), e.Usage.Saturated
 	}
 	return w.Load.CPUPermille, slices.ContainsFunc(w.Load.Engines, func(e peer.EngineLoad) bool {
 		return e.Usage.Saturated && e.Usage.Signal == peer.SignalMemory

@@ -27,10 +27,10 @@ func TestTaskGoesToLeastBusyEligibleNode(t *testing.T) {
 	}{
 		{"lowest ID of equals", TaskNeeds{}, func([]Worker) {}, "a/e1"},
 		{"fewest running", TaskNeeds{}, func(ws []Worker) { ws[0].Running, ws[1].Running = 1, 1 }, "c/e1"},
-		{"then lowest load", TaskNeeds{}, func(ws []Worker) { ws[0].Load.CPUPermille, ws[2].Load.CPUPermille = 2, 1 }, "b/e1"},
+		{"then lowest load", TaskNeeds{NoEngine: true}, func(ws []Worker) { ws[0].Load.CPUPermille, ws[2].Load.CPUPermille = 2, 1 }, "b/"},
 		{"running before load", TaskNeeds{}, func(ws []Worker) { ws[0].Load.CPUPermille, ws[1].Running, ws[2].Running = 999, 1, 1 }, "a/e1"},
 		{"the engine's load", TaskNeeds{Engine: "e1"},
-			func(ws []Worker) { ws[0].Load.Engines[0].Usage.Busy, ws[1].Load.CPUPermille = 700, 300 }, "c/e1"},
+			func(ws []Worker) { ws[0].Load.Engines[0].Usage.Busy, ws[1].Load.Engines[0].Usage.Pressure = 700, 300 }, "c/e1"},
 		{"the less loaded engine of a node", TaskNeeds{}, func(ws []Worker) { ws[0].Load.Engines[0].Usage.Pressure = 700 }, "a/e2"},
 		{"a busy engine before a saturated one", TaskNeeds{Only: "a"}, func(ws []Worker) {
 			ws[0].Load.Engines[0].Usage.Saturated, ws[0].Load.Engines[1].Usage.Busy = true, 1000

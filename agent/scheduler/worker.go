@@ -130,7 +130,7 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 	}
 	// Do not start a claim that was committed after the node stopped being active. An earlier claim is still started.
 	if n := v.Node(w.cfg.Self); n != nil && n.State != peer.StateActive && n.Modified < o.Fence && !keepsOwnTasks(v.Restart(n.ID)) {
-		isEarlier := func(other *fsm.Occurrence) bool { return outlastsDrain(v.FeatureLevel(), n, other) }
+		isEarlier := func(other *fsm.Occurrence) bool { return outlastsDrain(n, other) }
 		if !v.HasGroup(t) || !slices.ContainsFunc(v.RunsOn(n.ID), isEarlier) {
 			return false
 		}
@@ -513,8 +513,8 @@ func (j *job) recordEnd(o Outcome) jobState {
 		Rows: o.Rows, Took: o.Took, Output: truncateOutput(o.Output),
 	}
 	// Other tasks have several attempts by default, so fewer are their owner's choice.
-	c.Unsent = o.Unsent && taskspec.IsSentOnce(j.Call.Method) && j.cfg.Store.View().FeatureLevel() >= fsm.LevelRetries
-	c.Unpublished = o.unpublished && j.Files.Direct && j.cfg.Store.View().FeatureLevel() >= fsm.LevelInterruptions
+	c.Unsent = o.Unsent && taskspec.IsSentOnce(j.Call.Method)
+	c.Unpublished = o.unpublished && j.Files.Direct
 
 	result := "succeeded"
 	if o.Err != nil {

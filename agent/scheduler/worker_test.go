@@ -276,7 +276,6 @@ func TestUnsentPostIsTriedThreeTimesWithOneAttempt(t *testing.T) {
 		{"POST", true, fsm.LevelRetries, 3},
 		{"POST", false, fsm.LevelRetries, 1},
 		{"GET", true, fsm.LevelRetries, 1},
-		{"POST", true, fsm.LevelRetries - 1, 1},
 	} {
 		bubble(t, func(t *testing.T) {
 			c := newClusterAt(t, 1, tc.level)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/fsm"
 )
 
 type siteCase struct {
@@ -109,34 +108,5 @@ func TestCommandAsksOnceAboutWiderAccessAndQuestions(t *testing.T) {
 		if strings.Count(got, part) != 1 {
 			t.Errorf("want %q once in:\n%s", part, got)
 		}
-	}
-}
-
-func TestCommandAsksBeforeItChangesAccessThroughAnOlderAgent(t *testing.T) {
-	const put, doubt = "PUT /v1/grants/hr", "runs an earlier version"
-	for name, tt := range map[string]struct {
-		level         int
-		typed         string
-		want, wantNot []string
-	}{
-		"a person declines":    {0, "n\n", []string{doubt, asksFirst, "exit 1"}, []string{put}},
-		"a person agrees":      {0, "y\n", []string{doubt, put, succeeded}, nil},
-		"a script goes on":     {0, "", []string{doubt, put, succeeded}, []string{asksFirst}},
-		"the agent is current": {fsm.FeatureLevel, "n\n", []string{put, succeeded}, []string{doubt}},
-	} {
-		f, server := newFixture(t), newFakeAPI(t)
-		server.on("GET /v1/whoami", api.Whoami{AgentLevel: tt.level})
-		server.on(put, api.Grant{})
-		f.Terminal.In, f.Stdin = tt.typed != "", strings.NewReader(tt.typed)
-		expectParts(t, name, runCommand(t, f, server, "grant", "add", "--application", "hr", "--to", "user:ada"), tt.want, tt.wantNot)
-	}
-}
-
-func TestRemovalThroughAnOlderAgentSucceedsAndSaysWhichRightsStay(t *testing.T) {
-	for line, want := range map[string]string{"user remove night --yes": "grants, role and API tokens", "app remove sales --yes": "the app's grants"} {
-		f, server := newFixture(t), newFakeAPI(t)
-		server.fill()
-		server.on("GET /v1/whoami", api.Whoami{})
-		expectParts(t, line, runCommand(t, f, server, strings.Fields(line)...), []string{want, succeeded}, nil)
 	}
 }

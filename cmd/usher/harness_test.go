@@ -261,7 +261,7 @@ func node1() api.Node {
 	return api.Node{
 		ID: id1, Name: "bi-1", Class: peer.ClassServer, ClusterAddr: "10.0.0.1:14747", Door: "10.0.0.1:8080", Version: "v0.1.0",
 		Boot: 3, Joined: commandtest.Ago(50 * time.Hour), State: peer.StateActive, Weight: 100, Tags: []string{"big", "reload"},
-		Status: peer.StatusAlive, Since: commandtest.Ago(3 * time.Minute), Central: true, Voter: true, Self: true,
+		Status: peer.StatusAlive, Since: commandtest.Ago(3 * time.Minute), Central: true, Voter: true, Self: true, Role: "central",
 		Load: api.NodeLoad{
 			ReportAge: api.Duration(time.Second), CPUPermille: 123, MemFreeBytes: 3 << 30, MemTotalBytes: 8 << 30, Sessions: 7,
 		},

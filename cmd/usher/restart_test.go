@@ -179,64 +179,23 @@ func TestRestartOfAllNodesContinuesAfterBrokenNodeIsRepaired(t *testing.T) {
 
 func TestRestartBelowTheStartLevelStopsNothingAndNamesTheObstacle(t *testing.T) {
 	for _, tt := range []struct {
-		status  peer.Status // of node b
-		version string
-		want    string
+		status peer.Status // of node b
+		want   string
 	}{
-		{peer.StatusFailed, "v0.10.0", "these nodes are down: b"},
-		{peer.StatusAlive, "v0.7.0", "these nodes run an old release: b"},
-		{peer.StatusAlive, "(devel)", "these nodes run an old release: b"},
-		{peer.StatusAlive, "0.8.0-dev", "c has saved a snapshot"},
+		{peer.StatusFailed, "node b is down"},
+		{peer.StatusAlive, "upgrade to 0.11.0 first"},
 	} {
 		for _, flags := range []string{"--all --yes", "--self --yes"} {
 			r := newRestartingAPI(t)
 			r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.StartLevel - 1})
 			for _, n := range r.nodes {
-				n.Status, n.Version = peer.StatusAlive, "v0.10.0"
+				n.Status = peer.StatusAlive
 			}
-			r.nodes["b"].Status, r.nodes["b"].Version = tt.status, tt.version
+			r.nodes["b"].Status = tt.status
 
 			if code, said, got := r.run(newFixture(t), flags); code != 1 || got != "" || !strings.Contains(said, tt.want) {
 				t.Errorf("%s: exit %d after restarting %q:\n%s\nwant 1, no restart, and %q", flags, code, got, said, tt.want)
 			}
-		}
-	}
-}
-
-func TestUpgradeDoesNotBeginWhileTokensHaveNoAudience(t *testing.T) {
-	type settings = map[string]string
-	const source, audience = "user.source", "user.jwt_audience"
-	for _, tt := range []struct {
-		level        uint32
-		cluster, own settings
-		want         string // the applications that the refusal names; "" for no refusal
-	}{
-		{15, settings{source: "jwt"}, nil, "wiki, default"},
-		{15, nil, settings{source: "jwt"}, "wiki"},
-		{15, settings{source: "jwt"}, settings{audience: "wiki"}, "default"},
-		{15, settings{source: "jwt", audience: "bi"}, settings{audience: ""}, "wiki"},
-		{15, settings{audience: "bi"}, settings{source: "jwt"}, ""},
-		{16, settings{source: "jwt"}, nil, ""},
-	} {
-		r := newRestartingAPI(t)
-		var all api.List[api.Setting]
-		for key, value := range tt.cluster {
-			all.Items = append(all.Items, api.Setting{Key: key, Value: value})
-		}
-		wiki := api.Application{Name: "wiki", ApplicationSpec: api.ApplicationSpec{Settings: tt.own}}
-		r.on("GET /v1/cluster", api.Cluster{FeatureLevel: tt.level})
-		r.answers["GET /v1/settings"] = func(r *http.Request) answer {
-			if r.URL.Query().Get("cursor") == "" { // The settings of users are not on the first page.
-				return answer{status: http.StatusOK, body: api.List[api.Setting]{Next: "user"}}
-			}
-			return answer{status: http.StatusOK, body: all}
-		}
-		r.on("GET /v1/applications", api.List[api.Application]{Items: []api.Application{wiki}})
-
-		code, said, got := r.run(newFixture(t), "--all --yes")
-		isRefused := code == 1 && got == "" && strings.Contains(said, "is empty for application "+tt.want+"\n")
-		if tt.want != "" && !isRefused || tt.want == "" && got != "abc" {
-			t.Errorf("%+v: exit %d after restarting %q:\n%s", tt, code, got, said)
 		}
 	}
 }

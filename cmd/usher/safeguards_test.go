@@ -183,7 +183,7 @@ func nodeSafeguards() []safeguard {
 		console: shows(opened("replace-authority"), "Rotate the certificate authority?"),
 		file:    notFiled,
 	}, {
-		name: "nodes restart", from: "cluster.nodeRestart cluster.announceRestarts cluster.checkSpare cluster.restartOlderAgent",
+		name: "nodes restart", from: "cluster.nodeRestart cluster.announceRestarts cluster.checkSpare",
 		command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a machine is set up, joins, is purged or recovers",
@@ -296,8 +296,7 @@ func fileSafeguards() []safeguard {
 }
 
 // passOn lists the functions that only show the API's questions and warnings, and pass on consent.
-const passOn = "command.RequestGuarded command.caution command.ConfirmOlderAgent command.WarnOfOlderAgent " +
-	"command.AnnounceEnding command.AnnounceEndingOf " +
+const passOn = "command.RequestGuarded command.caution command.AnnounceEnding command.AnnounceEndingOf " +
 	"cluster.Apply cluster.settingImport sessions.storeApplication console.askConsent console.showCautions console.withCautions " +
 	"console.afterSetting console.applyCluster console.planDialog console.importSettings console.addCertificate console.saveGrant " +
 	"console.useProvider console.userSaved "

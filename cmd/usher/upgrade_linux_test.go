@@ -339,7 +339,7 @@ type upgradeCluster struct {
 
 func openUpgradeCluster(ctx context.Context, t *testing.T, release released.Release) *upgradeCluster {
 	t.Helper()
-	u := &upgradeCluster{t: t, release: release, old: released.Build(ctx, t, release.Source(ctx, t), "./cmd/usher")}
+	u := &upgradeCluster{t: t, release: release, old: release.Build(ctx, t, release.Source(ctx, t), "./cmd/usher")}
 	var err error
 	if u.new, err = os.Executable(); err != nil {
 		t.Fatal(err)

@@ -173,7 +173,7 @@ type Peer struct {
 	Name    string
 	Addr    string // host:port of the cluster port, as gossiped
 	Version string // of the usher binary
-	API     string // host:port at which its admin API listens; "" if it has none, or runs 0.10.0
+	API     string // host:port at which its admin API listens; "" if it has none
 	Class   Class
 	Status  Status
 	Since   time.Time // when Status last changed, by our clock
@@ -198,7 +198,7 @@ type Load struct {
 	// Unreachable lists the nodes to which this node cannot replicate, if it is the leader. On other nodes, it lists the leader if
 	// the node cannot connect to it. Voters come first, and there are at most MaxUnreachable entries.
 	Unreachable []ID
-	// BrokenLinks lists the running voters to which this voter cannot connect, at most MaxUnreachable. Nodes of 0.10.0 never set it.
+	// BrokenLinks lists the running voters to which this voter cannot connect, at most MaxUnreachable.
 	BrokenLinks []ID
 	// Edges lists the edges to which the node's door is connected.
 	Edges []EdgeID

@@ -33,10 +33,6 @@ type RemovalScope struct {
 // Removal returns the command that removes the user, and sentences that say what ends with the user.
 func (l Leaver) Removal(scope RemovalScope) (cmd *fsm.RemoveUser, effects []string) {
 	cmd = &fsm.RemoveUser{Name: l.Name}
-	// Below that level, the command cannot do more, and the caller is warned of what stays.
-	if l.Stored.FeatureLevel() < fsm.LevelLeavers {
-		return cmd, nil
-	}
 
 	// While local users cannot sign in, the name is that of a provider's user.
 	ownsName := grant.UsesPasswordForm(l.Config)

@@ -132,11 +132,7 @@ func sightingOf(s overview.State, w api.Warning) sighting {
 	out.event = (w.Event || w.Code == api.WarnTest) && out.Since != 0
 	out.muted = w.Acknowledged != nil || s.Silence(w) != nil
 	out.breaksSilence = !out.muted && s.View.Silence(w.ID, s.Now) != nil
-
-	// An agent of 0.10.0 could not apply a command with causes.
-	if s.View.FeatureLevel() >= fsm.LevelCauses {
-		out.Causes = w.Causes
-	}
+	out.Causes = w.Causes
 
 	if w.Code != api.WarnTaskFailed {
 		return out

@@ -263,7 +263,7 @@ func sumAudit(c *rest.Call, from, to uint64) (rpc.AuditSum, error) {
 	if err != nil {
 		return rpc.AuditSum{}, err
 	}
-	return rpc.AuditSum{AuditDigest: v.AuditDigest(from, to), Level: fsm.AuditLevel}, nil // Agents of 0.10.0 check the level.
+	return rpc.AuditSum{AuditDigest: v.AuditDigest(from, to)}, nil
 }
 
 // auditCopy is one node's digest of its audit rows, or the error that prevented getting it.

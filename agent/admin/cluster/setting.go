@@ -285,15 +285,15 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 }
 
 // survivesReset reports whether a setting keeps its value when an import with Reset does not list the setting. canAsk means that the
-// client knows how to consent to a change that widens access.
+// request says whether it may widen access.
 func survivesReset(row *fsm.Setting, canAsk bool) bool {
 	switch row.Key {
 	// Adding the first grant set this value. An import does not include grants, so it must not switch off their enforcement either.
 	case access.SettingAccess:
 		return row.Value == fsm.AccessGranted
 	case "door.identity_headers", "door.websocket_origins":
-		// usher init sets these settings more strictly than their defaults, so resetting them widens access. Older clients cannot
-		// consent to that, and most of their resets would be refused, so keep the stricter values for them.
+		// usher init sets these settings more strictly than their defaults, so resetting them widens access. The manual promises
+		// that a request without api.HeaderWiden keeps them, because most such resets would otherwise be refused.
 		return !canAsk && row.Value != "*"
 	}
 	return fsm.IsState(row.Key)

@@ -23,7 +23,7 @@ func (h *handlers) prometheusTargets(c *rest.Call) {
 	s := h.Overview.State(c.Backend().View())
 	groups := []targetGroup{}
 	for _, n := range s.View.Nodes() {
-		// Gossip does not know the address of a node that has been down for long, or runs 0.10.0. Most clusters use one port.
+		// Gossip does not know the address of a node that has been down for long. Most clusters use one port.
 		_, ownPort, _ := net.SplitHostPort(s.Local.API)
 		target := apiTarget(n.Addr, cmp.Or(s.Peers.Of(n.ID).API, ":"+ownPort))
 		if target != "" && n.Class == peer.ClassServer {

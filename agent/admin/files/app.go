@@ -130,7 +130,7 @@ func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
 func (h *handlers) readOnlyMark(c *rest.Call, f appFolder, files []fsm.FileChange) []fsm.FileChange {
 	mark := f.name + "/" + apps.ReadOnlyFile
 	isMarked := slices.ContainsFunc(files, func(x fsm.FileChange) bool { return x.Path == mark })
-	if isMarked || f.view.FeatureLevel() < fsm.LevelReadOnlyApps || !h.EnginesKnowReadOnly(c) {
+	if isMarked || !h.EnginesKnowReadOnly(c) {
 		return nil
 	}
 	return []fsm.FileChange{{Path: mark, Content: fsm.Content(content.New().ID()), Changed: fsm.StampOf(c.Now())}}

@@ -40,10 +40,6 @@ func grantsOfApp(v fsm.View, app string) (out []string) {
 // removeGrants deletes the grants of a removed app, and reports that in out.
 func removeGrants(c *rest.Call, app string, grants []string, out *api.Published) error {
 	v := c.Backend().View()
-	if v.FeatureLevel() < fsm.LevelLeavers {
-		out.Warning = "until all nodes are upgraded, these grants stay, and apply to a later app of this name: " + strings.Join(grants, ", ")
-		return nil
-	}
 
 	// Stopping the app may have used up the timeout. An Idempotency-Key belongs to the removal of the files.
 	c.RestartTimeout()

@@ -225,7 +225,7 @@ func newUsersOf(s State) api.NewUsers {
 	return out
 }
 
-// refusalAt returns why a node's door refuses new users, or "". An agent of 0.10.0 reports no causes.
+// refusalAt returns why a node's door refuses new users, or "".
 func (s State) refusalAt(id peer.ID) (why string, causes peer.Causes) {
 	if id == s.Self {
 		return s.Local.Refuses, s.Local.Shown
@@ -552,8 +552,7 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 			"specify how long to silence it, such as 24h")
 	}
 
-	// An agent of 0.10.0 could not apply a command with causes.
-	if ok && !in.End && v.FeatureLevel() >= fsm.LevelCauses {
+	if ok && !in.End {
 		cmd.Causes = silencedCauses(w)
 	}
 	if _, err := c.Propose(cmd); err != nil {

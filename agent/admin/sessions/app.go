@@ -41,8 +41,6 @@ func (h *handlers) appRoutes() []rest.Route {
 			func(c *rest.Call, q appQuery) (api.List[engineApps], error) {
 				return h.localApps(c.BoundedContext(), c, q)
 			}),
-		rest.InternalRoute(http.MethodGet, refreshOptionsPath, "Confirm that this agent knows refresh.incremental and refresh.live",
-			func(*rest.Call, api.Nothing) (api.Nothing, error) { return api.Nothing{}, nil }),
 	}
 }
 
@@ -65,9 +63,7 @@ type engineApps struct {
 	Log   []engine.LogLine       `json:"log,omitempty"`
 	Data  string                 `json:"data,omitempty"` // the library for the apps' data
 
-	RefreshOptions  bool `json:"refresh_options,omitempty"`  // see engine.AppsReport
-	ConfinesSecrets bool `json:"confines_secrets,omitempty"` // see engine.AppsReport; agents of 0.10.0 read both
-	ReadOnly        bool `json:"read_only,omitempty"`        // see engine.AppsReport
+	ReadOnly bool `json:"read_only,omitempty"` // see engine.AppsReport
 }
 
 // servesApps reports whether an engine is running and serves the library of apps. An engine for another folder may have apps with the
@@ -95,8 +91,7 @@ func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out
 			Rules:         rest.NonNil(cmp.Or(st.Report.Isolation, &engine.Isolation{}).Rules),
 			StandardKinds: st.Report.Apps.StandardKinds, OwnHosts: st.Report.Apps.OwnHosts, Refreshes: st.Report.Apps.Refreshes,
 		}}
-		one.RefreshOptions, one.ReadOnly = st.Report.Apps.RefreshOptions, st.Report.Apps.ReadOnly
-		one.ConfinesSecrets = st.Report.Apps.ConfinesSecrets
+		one.ReadOnly = st.Report.Apps.ReadOnly
 		if owner := fsm.OwnerOf(v.Owners(), e.Name()); owner != nil && owner.Name == fsm.ClosedEngines && v.BeforeFirstApp(e.Name()) {
 			one.Unclaimed = excerpt.List(slices.Sorted(maps.Keys(appStates(st, ""))), 10, ", ")
 		}

@@ -32,7 +32,7 @@ func (d Deps) Endings(c *rest.Call, before fsm.View, commands []fsm.Command) (ou
 	}
 	h, nodes := &handlers{Deps: d}, d.Overview.State(before).SessionNodes()
 	q := sessionQuery{FindRequest: rest.FindRequest{PageRequest: rest.PageRequest{Limit: api.MaxPage}}}
-	q.OpenPages = before.FeatureLevel() >= fsm.LevelOpenPages
+	q.OpenPages = true
 	for {
 		part := h.gather(c, before, nodes, q)
 		countEndings(&out, threats, part.Items)

@@ -19,9 +19,6 @@ import (
 // outputDelay is how long new output may take to reach the users of a node. It allows for an app's default start_timeout.
 const outputDelay = 5 * time.Minute
 
-// refreshOptionsPath is queried by agents of 0.10.0, which refuse refresh.incremental and refresh.live unless every node responds.
-const refreshOptionsPath = "/v1/internal/refresh-options"
-
 // RefreshEngine implements files.Deps.RefreshEngine.
 func (d Deps) RefreshEngine(c *rest.Call) string {
 	if engines := (&handlers{Deps: d}).queryApps(c, c.Backend().View(), appQuery{}).Items; len(engines) > 0 {

@@ -220,7 +220,7 @@ func (h *handlers) closeSession(c *rest.Call, _ api.Nothing) (api.Nothing, error
 	h.sessions.Forget(hasID(id))
 
 	// The log has the actor even if the audit log cannot be written.
-	err = auditClosing(c, v, id, s.User)
+	err = auditClosing(c, id, s.User)
 	c.Log().Info().Str("actor", c.Caller.Actor("").String()).Str(logs.Session, excerpt.Of(id, 64)).AnErr("audit_error", err).
 		Msg("session closed by request")
 	return api.Nothing{}, nil
@@ -229,10 +229,7 @@ func (h *handlers) closeSession(c *rest.Call, _ api.Nothing) (api.Nothing, error
 // auditWait limits the wait for a quorum, which closing a session does not need.
 const auditWait = 3 * time.Second
 
-func auditClosing(c *rest.Call, v fsm.View, id, user string) error {
-	if v.FeatureLevel() < fsm.LevelLeavers {
-		return nil
-	}
+func auditClosing(c *rest.Call, id, user string) error {
 	p, err := c.Proposal(&fsm.CloseSession{Session: id[:min(len(id), 16)], User: user})
 	if err != nil {
 		return err

@@ -130,8 +130,7 @@ func (h *Service) signOut(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 }
 
 func (s consoleSignIn) revoke(c *rest.Call, v fsm.View) error {
-	// Until all nodes are upgraded, only the browser's own cookie ends.
-	if v.FeatureLevel() < fsm.LevelLeavers || s.hasEnded(v) {
+	if s.hasEnded(v) {
 		return nil
 	}
 	return proposeSignOut(c, &fsm.EndConsoleSignIn{Node: c.Self(), Actor: s.actor.String(), Began: fsm.StampOf(s.began)})

@@ -116,7 +116,7 @@ func TestDecodeMetaAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 		{"later version with more", append(append([]byte{9}, valid[1:]...), "more"...), meta{"a", "1", peer.ClassServer, "b:1", ":2"}, true},
 		{"unknown class", append([]byte{1, 77}, valid[2:]...), meta{"a", "1", "", "b:1", ":2"}, true},
 		{"terminal escape", []byte("\x01\x01\x02\x1b[\x00\x00"), meta{"?[", "", peer.ClassServer, "", ""}, true},
-		{"without an API, as from 0.10.0", valid[:len(valid)-3], meta{"a", "1", peer.ClassServer, "b:1", ""}, true},
+		{"without an API", valid[:len(valid)-3], meta{"a", "1", peer.ClassServer, "b:1", ""}, true},
 		{"empty", nil, meta{}, false},
 		{"version 0", append([]byte{0}, valid[1:]...), meta{}, false},
 		{"cut short", valid[:len(valid)-1], meta{}, false},

@@ -24,7 +24,7 @@ type Boot struct {
 	Nonce     []byte `json:"nonce"`
 	LastIndex uint64 `json:"last_index"`
 	LastTerm  uint64 `json:"last_term"`
-	// The fields below are missing in the responses of nodes below feature level 12.
+
 	Addr      string           `json:"addr,omitempty"` // the address that the calling node had at that start
 	Committed disk.Fingerprint `json:"committed,omitzero"`
 }
@@ -126,7 +126,6 @@ type DialBackAnswer struct {
 type AuditSum struct {
 	api.Meta
 	fsm.AuditDigest
-	Level uint32 // the feature level; rows may have different fields at different levels
 }
 
 // SumAudit returns the digest of a node's audit rows between two revisions.

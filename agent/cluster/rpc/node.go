@@ -139,7 +139,7 @@ type LocalEngine struct {
 	Documents    []string     `json:"documents"`
 	FromCluster  bool         `json:"from_cluster,omitempty"` // see engine.Config.FromCluster
 	Tripped      bool         `json:"tripped,omitempty"`      // see peer.EngineLoad.Tripped
-	Recent       *stats.Count `json:"recent,omitempty"`       // nil from an agent of 0.10.0
+	Recent       *stats.Count `json:"recent,omitempty"`       // nil if the node has no such engine
 }
 
 // EngineTrial asks a node to connect to the URLs that an application is about to define as engines.

@@ -157,7 +157,7 @@ func (s *Server) getLoad(*http.Request) any {
 	r.Apps = &engine.AppsReport{Folder: s.o.Dir, SecretsTag: s.secrets.Tag, DataFolder: s.dataDir(), ConfinesSecrets: true}
 	r.Apps.StandardKinds, r.Apps.OwnHosts = !s.o.Config.recognizesMore, true
 	r.Apps.Refreshes = true
-	r.Apps.RefreshOptions, r.Apps.ReadOnly = true, true
+	r.Apps.ReadOnly = true
 	if s.retiring {
 		r.Apps.Retiring = s.o.Version
 	}

@@ -225,7 +225,7 @@ func (h *Homes) markJournal(ctx context.Context, d document) {
 	row := v.Home(d.library, d.name)
 	isOutdated := row != nil && activity.Scanned && row.Unpublished != activity.Journal
 	isAllowed := isApp || !activity.Journal // Only an app waits for its journal, but any mark may be cleared.
-	if !isOutdated || !isAllowed || v.FeatureLevel() < fsm.LevelInterruptions {
+	if !isOutdated || !isAllowed {
 		return
 	}
 	_, _ = h.propose(ctx, &fsm.MarkHome{HomeRequest: h.request(d, row), Unpublished: activity.Journal}) // It is retried in a second.

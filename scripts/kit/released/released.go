@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -21,6 +22,7 @@ type Release struct {
 // All returns the releases, newest first. What users have stored with any of them must open in this version.
 func All() []Release {
 	return []Release{
+		{Commit: "416bd45017a329df3d309304ff2b7507f26e7b25", Level: 16},
 		{Commit: "a87ab654a7465cea6d6555f30345f43fbc776c5f", Level: 15},
 		{Commit: "5178b3c9375cf71dfe91905e302c2ddc24881318", Level: 15},
 		{Commit: "89be6025a125b016ea6cb31081c64f7dd2d6c87a", Level: 15},
@@ -48,7 +50,7 @@ func (r Release) Source(ctx context.Context, t testing.TB) string {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skipf("release %s is built from the Git history, but git is not installed", r.Name())
 	}
-	module, err := run(ctx, "", "go", "env", "GOMOD")
+	module, err := r.run(ctx, "", "go", "env", "GOMOD")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,11 +59,11 @@ func (r Release) Source(ctx context.Context, t testing.TB) string {
 	if _, err := os.Stat(filepath.Join(root, ".git")); err != nil {
 		t.Skipf("release %s is built from the Git history, but this source tree is not a Git clone", r.Name())
 	}
-	shallow, err := run(ctx, root, "git", "rev-parse", "--is-shallow-repository")
+	shallow, err := r.run(ctx, root, "git", "rev-parse", "--is-shallow-repository")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := run(ctx, root, "git", "cat-file", "-e", r.Commit+"^{commit}"); err != nil {
+	if _, err := r.run(ctx, root, "git", "cat-file", "-e", r.Commit+"^{commit}"); err != nil {
 		if shallow == "true" {
 			t.Skipf("this shallow clone does not contain release %s: run git fetch --unshallow", r.Name())
 		}
@@ -69,35 +71,41 @@ func (r Release) Source(ctx context.Context, t testing.TB) string {
 	}
 	dir := t.TempDir()
 	archive := filepath.Join(t.TempDir(), "source.tar")
-	if _, err := run(ctx, root, "git", "archive", "--output", archive, r.Commit); err != nil {
+	if _, err := r.run(ctx, root, "git", "archive", "--output", archive, r.Commit); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := run(ctx, dir, "tar", "-xf", archive); err != nil {
+	if _, err := r.run(ctx, dir, "tar", "-xf", archive); err != nil {
 		t.Fatal(err)
 	}
 	return dir
 }
 
-// toolchain is the version of Go that builds the releases. A release that a newer one builds decides differently, so it is no reference.
-const toolchain = "go1.26.8"
+// toolchain returns the value of GOTOOLCHAIN that builds the release. Up to level 15, a release that Go 1.27 builds decides differently,
+// so it is no reference. Later ones decide the same with every compiler.
+func (r Release) toolchain() string {
+	if r.Level <= 15 {
+		return "go1.26.8"
+	}
+	return runtime.Version()
+}
 
 // Build compiles the main package program in the directory source and returns the path of the binary. It passes
 // -trimpath, so that the build cache is reused although source is a different directory in each run.
-func Build(ctx context.Context, t testing.TB, source, program string) string {
+func (r Release) Build(ctx context.Context, t testing.TB, source, program string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "released")
-	if _, err := run(ctx, source, "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, program); err != nil {
+	if _, err := r.run(ctx, source, "go", "build", "-trimpath", "-buildvcs=false", "-o", binary, program); err != nil {
 		t.Fatal(err)
 	}
 	return binary
 }
 
 // run runs a program in dir and returns its standard output without surrounding white space.
-func run(ctx context.Context, dir, name string, args ...string) (string, error) {
+func (r Release) run(ctx context.Context, dir, name string, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Stderr = dir, &stderr
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off", "GOTOOLCHAIN="+toolchain)
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off", "GOTOOLCHAIN="+r.toolchain())
 
 	out, err := cmd.Output()
 	if err != nil {

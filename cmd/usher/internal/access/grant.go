@@ -110,10 +110,6 @@ func grantAdd(c *command.Call) error {
 			"a grant needs --to, which says who gets access")
 	}
 
-	if err := c.ConfirmOlderAgent(); err != nil {
-		return err
-	}
-
 	names := []string{c.Arg(0)}
 	if names[0] == "" {
 		// The equal grant is not reused, because a script that gives temporary access would later remove it.
@@ -186,9 +182,6 @@ func grantList(c *command.Call) error {
 func grantSet(c *command.Call) error {
 	all := command.NewResource(c, "grant", c.API.Grant, c.API.PutGrant, c.API.RemoveGrant, grantStored)
 	g, err := all.Fetch()
-	if err == nil {
-		err = c.ConfirmOlderAgent()
-	}
 	if err != nil {
 		return err
 	}

@@ -46,9 +46,6 @@ func addLocalProvider(c *command.Call) error {
 }
 
 func providerUse(c *command.Call) error {
-	if err := c.ConfirmOlderAgent(); err != nil {
-		return err
-	}
 	if c.Arg(0) == localKind {
 		if err := addLocalProvider(c); err != nil {
 			return err

@@ -127,9 +127,6 @@ func userAdd(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.ConfirmOlderAgent(); err != nil {
-		return err
-	}
 	password, err := readPassword(c)
 	if err != nil {
 		return err
@@ -214,8 +211,6 @@ func userRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-
-	c.WarnOfOlderAgent("leaves the user's grants, role and API tokens in force; check usher grant list and usher token list")
 
 	// The removal itself reports any error.
 	how := api.UserRemoval{KeepAccess: c.CLI.Bool("keep-access"), RevokeTokens: c.CLI.Bool("revoke-tokens")}

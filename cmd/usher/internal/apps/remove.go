@@ -23,15 +23,9 @@ func remove(c *command.Call) error {
 		question = "remove app %s, with its secrets"
 	}
 
-	if !spec.KeepData {
-		c.WarnOfOlderAgent("leaves the app's grants in force for the next app of this name; check usher grant list")
-	}
 	announceStop(c, a)
 	if !spec.KeepData && a.Refresh != nil && !a.Refresh.Newest.IsZero() {
 		warn(c, "this deletes the output of the app's script. If the script is incremental, that is its history, which --keep-data keeps")
-	}
-	if spec.KeepData && a.Refresh != nil {
-		c.WarnOfOlderAgent("deletes the history of an incremental script even with --keep-data")
 	}
 	if err := c.Confirm(question, name); err != nil {
 		return err
@@ -49,7 +43,7 @@ func remove(c *command.Call) error {
 	case command.IsCode(err, api.CodeDenied) && missing:
 		return command.Failed("any secrets of this name that you may delete are deleted; "+listApps, "there is no app %s", name)
 	case command.IsCode(err, api.CodeDenied):
-		warn(c, "only an administrator can delete the app's own host, and during an upgrade its secrets, so a later app of this name would get them")
+		warn(c, "only an administrator can delete the app's own host, so a later app of this name would get it")
 	case err != nil:
 		return fmt.Errorf("app %s is removed, but not its secrets or its own host: %w", name, err)
 	case missing:

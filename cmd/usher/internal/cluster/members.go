@@ -33,9 +33,6 @@ func nodeList(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	for i := range l.Items {
-		l.Items[i].Role = api.RoleOf(l.Items[i]) // An agent of 0.10.0 sends none.
-	}
 	return c.PrintState(l, l.Meta, func(o *output.Printer) { printNodes(o, l.Items, c.CLI.Bool("wide")) })
 }
 

@@ -116,8 +116,6 @@ func watchMembers(c *command.Call) error {
 		}
 	}
 
-	c.WarnOfOlderAgent("reports a failure or an election only with the next change of a node's state")
-
 	w := &memberWatch{c: c}
 	for {
 		// No event has this ID, so the stream begins with one, and nothing is missed between the first reading and the stream.

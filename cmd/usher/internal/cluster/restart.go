@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,7 +14,6 @@ import (
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -25,9 +22,6 @@ const (
 	defaultComeback = 7 * time.Minute // the engine for apps may take six minutes to stop
 	votersPatience  = time.Minute
 )
-
-// hasStartLevel matches the versions from 0.8.0, which support fsm.StartLevel. The API reports each node's version, but not its level.
-var hasStartLevel = regexp.MustCompile(`^v?(0\.([89]|\d\d+)|[1-9]\d*)\.`)
 
 func restartCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
@@ -89,9 +83,6 @@ func nodeRestart(c *command.Call) error {
 	if cluster.FeatureLevel < fsm.StartLevel {
 		return belowStartLevel(cluster.FeatureLevel, nodes.Items)
 	}
-	if err := checkAudiences(c, cluster.FeatureLevel); err != nil {
-		return err
-	}
 	targets, rises, err := planRestarts(c, nodes.Items, one.ID, cluster.FeatureLevel)
 	if err != nil {
 		return err
@@ -114,79 +105,16 @@ func nodeRestart(c *command.Call) error {
 	return printRestarts(c, done)
 }
 
-// belowStartLevel refuses a restart after which the node would serve no one, and says what keeps the cluster's feature level down.
+// belowStartLevel refuses a restart after which the node would serve no one, and says what may keep the cluster's feature level down.
 func belowStartLevel(level uint32, nodes []api.Node) error {
-	refuse := func(why, next string) error {
-		return command.Failed(next+"; nothing was restarted",
-			"this version serves no users below feature level %d, and the cluster stays at %d %s", fsm.StartLevel, level, why)
+	next := "upgrade to 0.11.0 first, or stop all agents and start them with this version; " +
+		"if all nodes run 0.11.0 or later, usher status on the central node says what it waits for"
+	if i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.Status != peer.StatusAlive }); i >= 0 {
+		next = fmt.Sprintf("node %s is down, so start it, or run usher node remove %[1]s", nodes[i].Name)
 	}
 
-	var down, outdated []string
-	central := "the central node"
-	for _, n := range nodes {
-		switch {
-		case n.Status != peer.StatusAlive:
-			down = append(down, n.Name)
-		case !hasStartLevel.MatchString(n.Version):
-			outdated = append(outdated, n.Name)
-		case n.Central:
-			central = n.Name
-		}
-	}
-
-	switch {
-	case len(down) > 0:
-		return refuse("while these nodes are down: "+strings.Join(down, ", "), "start them, or run usher node remove "+down[0])
-	case len(outdated) > 0:
-		return refuse("while these nodes run an old release: "+strings.Join(outdated, ", "),
-			"stop all agents and start them with this version, or upgrade to 0.10.0 first")
-	}
-	return refuse("until "+central+" has saved a snapshot", "usher status on that node says why it cannot")
-}
-
-// audienceLevel is the first feature level at which every door refuses a JWT whose audience is not the configured one.
-const audienceLevel = 16
-
-// checkAudiences refuses an upgrade after which the doors would reject the JWTs that they accept now.
-func checkAudiences(c *command.Call, level uint32) error {
-	if level >= audienceLevel {
-		return nil
-	}
-
-	settings, err := command.ListAll(c, c.API.Settings)
-	if err != nil {
-		return err
-	}
-	applications, err := command.ListAll(c, c.API.Applications)
-	if err != nil {
-		return err
-	}
-
-	inherited := map[string]string{}
-	for _, s := range settings.Items {
-		inherited[s.Key] = s.Value
-	}
-
-	if !sessions.KnownApplications(c).DefaultUnused {
-		applications.Items = append(applications.Items, api.Application{Name: fsm.DefaultApplication})
-	}
-
-	var names []string
-	for _, a := range applications.Items {
-		own := maps.Clone(inherited)
-		maps.Copy(own, a.Settings)
-		if own[string(fsm.UserSource)] == fsm.SourceJWT && own[string(fsm.UserJWTAudience)] == "" {
-			names = append(names, a.Name)
-		}
-	}
-	if len(names) == 0 {
-		return nil
-	}
-
-	return command.Failed("set user.jwt_audience to the aud claim of your tokens; if they have none, drain each node with --until-restart "+
-		"and restart its services yourself; nothing was restarted",
-		"this version would refuse every token that names an audience, because user.jwt_audience is empty for application %s",
-		strings.Join(names, ", "))
+	return command.Failed(next+"; nothing was restarted",
+		"this version serves no users below feature level %d, and the cluster is at %d", fsm.StartLevel, level)
 }
 
 // announceRestarts warns of the open pages that the restarts end unless their users leave in time.

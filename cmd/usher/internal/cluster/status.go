@@ -85,11 +85,10 @@ func statusRun(c *command.Call) error {
 	})
 }
 
-// survivesText says how many voters may fail. It returns "" without a quorum, and for an agent of 0.10.0, whose number is always 0.
+// survivesText says how many voters may fail. It returns "" without a quorum.
 func survivesText(s api.Status) string {
-	hasNoNumber := s.Servers.Survives == 0 && s.Servers.BrokenLinks == 0 && s.Servers.Reachable > s.Servers.Voters/2+1
 	switch {
-	case !s.Quorum || hasNoNumber:
+	case !s.Quorum:
 		return ""
 	case s.Servers.Survives == 0:
 		return "no failure of a voter"

@@ -51,23 +51,3 @@ func RequestGuarded[T any](c *Call, write func(context.Context, api.Option) (T, 
 	}
 	return send(api.Widen(widen))
 }
-
-// WarnOfOlderAgent reports whether the agent gives no cautions, and then prints what it lacks. An error is left to the change itself.
-func (c *Call) WarnOfOlderAgent(lacks string) bool {
-	me, err := Invoke(c, c.API.Whoami)
-	isOlder := err == nil && me.AgentLevel == 0
-	if isOlder {
-		c.Warn("node %s runs an earlier version, which %s", me.Node.Name, lacks)
-	}
-	return isOlder
-}
-
-// ConfirmOlderAgent asks before a command changes access through an agent that gives no cautions. A script only gets the warning, so that
-// it can revoke access during an upgrade too.
-func (c *Call) ConfirmOlderAgent() error {
-	isOlder := c.WarnOfOlderAgent("does not check whether this change locks users out, or admits more than it should")
-	if !isOlder || !c.Terminal.In {
-		return nil
-	}
-	return c.Confirm("continue")
-}

@@ -156,9 +156,6 @@ func readAuthorities(path string) (string, error) {
 func storeApplication(c *command.Call, spec api.ApplicationSpec,
 	store func(applicationResource, api.ApplicationSpec, applicationPrinter) error,
 ) error {
-	if err := c.ConfirmOlderAgent(); err != nil {
-		return err
-	}
 	https, err := AskHTTPS(c, c.Arg(0), &spec)
 	if err != nil {
 		return err

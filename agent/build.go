@@ -273,8 +273,8 @@ func (a *Agent) buildAdmin(r *running) {
 	r.admin = admin.New(admin.Config{
 		Backend: r.backend, Peers: a.calls, Hosts: apiHosts(cfg, a.advertise), SocketUser: a.socketUser(), Opened: projected.Opened(),
 		ValidateTask: run.Validate, ValidateSetting: projected.ValidateSetting, ValidateRule: rules.Check,
-		CheckPorts: r.ports.Check, CheckPortsBetween: r.ports.CheckChange,
-		ValidateApplication: r.validateApplication, HostProblems: projected.HostProblems, PageLife: projection.PageLife,
+		CheckPorts:          r.ports.CheckChange,
+		ValidateApplication: projected.ValidateApplication, HostProblems: projected.HostProblems, PageLife: projection.PageLife,
 		ValidateProvider: projection.ValidateProvider, TryProvider: projected.TryProvider, TryDirectory: projected.TryDirectory,
 		ProviderMetadata: projected.ProviderMetadata, HashPassword: r.passwords.Hash,
 		Egress: a.egress, OutageFile: filepath.Join(cfg.DataDir, datadir.Outage),
@@ -311,11 +311,4 @@ func (a *Agent) buildAdmin(r *running) {
 		Metrics:       promhttp.HandlerFor(a.registry, promhttp.HandlerOpts{}),
 		Now:           n.Now, Log: logs.For(log, "admin"), Registerer: a.registry,
 	})
-}
-
-func (r *running) validateApplication(a *fsm.Application) error {
-	if err := r.projection.ValidateApplication(a); err != nil || !a.HasSetting(string(fsm.DoorHTTPS)) {
-		return err
-	}
-	return r.ports.Check(&fsm.PutApplication{Application: *a})
 }

@@ -31,9 +31,9 @@ func configurationTables() []string {
 	}
 }
 
-// inTransaction reports whether a transaction may contain a command. Whether such a command is rejected must depend only on the
+// InTransaction reports whether a transaction may contain a command. Whether such a command is rejected must depend only on the
 // tables that Draft copies.
-func inTransaction(c Command) bool {
+func InTransaction(c Command) bool {
 	switch c.(type) {
 	case *SetSetting, *UnsetSetting, *SealSetting, *PutApplication, *RemoveApplication, *PutProvider, *RemoveProvider, *PutGrant,
 		*RemoveGrant, *PutRule, *RemoveRule, *PutLibrary, *RemoveLibrary, *PutTask, *PutWritingTask, *PauseTask, *RemoveTask,
@@ -102,7 +102,7 @@ func (d *Draft) View() View {
 func (d *Draft) Apply(c Command) error { return orNil(d.apply(c)) }
 
 func (d *Draft) apply(c Command) *Error {
-	if !inTransaction(c) || LevelOf(c) > levelIn(d.t.txn) {
+	if !InTransaction(c) || LevelOf(c) > levelIn(d.t.txn) {
 		return refuse(CodeInvalid, "a transaction cannot contain this change at the cluster's feature level")
 	}
 	d.t.rev++

@@ -16,8 +16,10 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -36,6 +38,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/removal"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/admin/sessions"
 	"github.com/ushercluster/usher/agent/admin/signin"
 	"github.com/ushercluster/usher/agent/admin/tasks"
@@ -135,9 +138,8 @@ type Config struct {
 
 	// ValidateApplication checks the parts of an application that package fsm does not.
 	ValidateApplication func(*fsm.Application) error
-	// CheckPorts returns an error if a command would give the doors a port that is taken. CheckPortsBetween does so for a new state.
-	CheckPorts        func(fsm.Command) error
-	CheckPortsBetween func(before, after fsm.View) error
+	// CheckPorts returns an error if a new state would give the doors a port that is taken.
+	CheckPorts func(before, after fsm.View) error
 	// TryEngines connects from this node to the URLs that an application is about to define as engines.
 	TryEngines func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult
 
@@ -255,14 +257,13 @@ func New(cfg Config) *Server {
 		ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
 		AppData: cfg.AppData, PageLife: cfg.PageLife,
 	}
-	accessDeps.Documents = sessionDeps.DocumentKeys
 	removals := removal.Checker{Overview: summary, Files: cfg.Files, TaskRules: cfg.TaskRules, RulesLeftEmpty: cfg.RulesLeftEmpty}
 	routes := slices.Concat(
 		summary.Routes(),
 		notifier.Routes(),
 		cluster.Routes(cluster.Deps{
 			Overview: summary, Statistics: cfg.Figures, Debug: cfg.Debug, ValidateSetting: cfg.ValidateSetting, Seal: cfg.Seal,
-			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit, Files: cfg.Files, CheckPorts: cfg.CheckPorts,
+			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit, Files: cfg.Files, GuardRemoval: removals.GuardNode,
 			Open: cfg.Open,
 		}),
 		sessions.Routes(sessionDeps),
@@ -273,26 +274,35 @@ func New(cfg Config) *Server {
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
 		files.Routes(files.Deps{
 			Files: cfg.Files, ScanApp: sessionDeps.ScanApp, Pauses: cfg.Pauses, DataLibrary: sessionDeps.DataLibrary,
-			RefreshEngine: sessionDeps.RefreshEngine, EnginesKnowReadOnly: sessionDeps.EnginesKnowReadOnly,
+			RefreshEngine: sessionDeps.RefreshEngine, EnginesKnowReadOnly: sessionDeps.EnginesKnowReadOnly, SavedFolders: sessionDeps.SavedFolders,
 		}),
 		access.Routes(accessDeps),
 		clusterfile.Routes(clusterfile.Deps{
-			Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask, CheckPorts: cfg.CheckPortsBetween,
-			Engines: sessions.EngineReviewer{Overview: summary, TryEngines: cfg.TryEngines},
+			Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask,
 		}),
 		signIns.Routes(),
 		removals.Routes(),
 	)
 	server := rest.New(rest.Config{
 		Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics,
-		Console: cfg.Console, Endings: sessionDeps.Endings, Removal: removals.Check, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
-		Opened: cfg.Opened, TLSPort: cfg.TLSPort, StatusDigest: summary.StatusDigest,
+		Console: cfg.Console, Endings: sessionDeps.Endings, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
+		Opened: cfg.Opened, TLSPort: cfg.TLSPort, StatusDigest: summary.StatusDigest, Documents: sessionDeps.DocumentKeys,
+		Checks: []rest.Check{cfg.checkPorts, sessions.EngineReviewer{Overview: summary, TryEngines: cfg.TryEngines}.Judge, removals.Judge},
 	}, routes)
 	courier := sessions.Courier{
 		Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Notices: cfg.Notices, Now: cfg.Now, Log: cfg.Log,
 		DemoEngine: cfg.DemoEngine,
 	}
 	return &Server{server, summary, notifier, courier}
+}
+
+// checkPorts implements rest.Check.
+func (cfg *Config) checkPorts(_ *rest.Call, t safeguard.Trial, _ *safeguard.Verdict) error {
+	if err := cfg.CheckPorts(t.Before, t.After); err != nil {
+		advice, _ := errors.AsType[*api.Problem](err)
+		return rest.Invalid(err.Error(), cmp.Or(advice, &api.Problem{}).Next)
+	}
+	return nil
 }
 
 // EndSilences ends the silences of warnings that have been resolved. It runs on the leader until ctx ends.

@@ -100,8 +100,7 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 			}
 			return nil
 		},
-		CheckPorts:        func(fsm.Command) error { return nil },
-		CheckPortsBetween: func(_, _ fsm.View) error { return nil },
+		CheckPorts: func(_, _ fsm.View) error { return nil },
 		ValidateRule: func(resource, condition string) error {
 			if strings.Contains(condition, "moon") {
 				return markedError{}

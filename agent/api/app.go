@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"time"
@@ -234,7 +235,15 @@ func (c *Client) RollBackApp(ctx context.Context, name string, revision uint64, 
 
 // RollBackAppTo is like RollBackApp, but can return to any recorded deployment, and restore its data.
 func (c *Client) RollBackAppTo(ctx context.Context, name string, to RollbackSpec, tell func(FileProgress)) (Published, error) {
-	return c.publish(ctx, appPath(name)+"/rollback", to, tell)
+	accepted, _ := consentIn(ctx)
+	to.Detach = to.Detach || accepted.Has(CodeDetachesData)
+	out, err := c.publish(ctx, appPath(name)+"/rollback", to, tell)
+
+	// An agent of 0.11.0 lists no caution. CautionsOf cannot go by the code, with which a deployment is refused permanently.
+	if p, ok := errors.AsType[*Problem](err); ok && p.Code == CodeDetachesData && p.Cautions == nil {
+		p.Cautions = &[]Caution{{Kind: p.Code, Text: p.Detail, Ask: AskAlways}}
+	}
+	return out, err
 }
 
 // RemoveApp deletes an app's files, its data and the grants for exactly that app, but not its secrets. tell may be nil.

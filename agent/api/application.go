@@ -130,7 +130,7 @@ func (c *Client) AssertedUser(ctx context.Context, application, user string, opt
 
 // PutApplication creates or updates an application. See IfAbsent and IfMatch.
 func (c *Client) PutApplication(ctx context.Context, name string, s ApplicationSpec, opts ...Option) (Application, error) {
-	return exchange[Application](ctx, c, http.MethodPut, "/v1/applications/"+segment(name), s, opts)
+	return exchange[Application](ctx, c, http.MethodPut, "/v1/applications/"+segment(name), s, append([]Option{engineConsent(ctx)}, opts...))
 }
 
 // RemoveApplication removes an application. Its hosts and engines move to the default application, but engines that would become

@@ -2,9 +2,18 @@ package api
 
 // A Caution is a consequence of a change that its caller may not expect. The response to the change lists them in Meta.Cautions.
 type Caution struct {
-	Text string `json:"text"`          // in English, or in German if Accept-Language prefers that
-	Ask  string `json:"ask,omitempty"` // AskPerson or AskAlways if it is a question, and "" if it is only a warning
+	// Kind is KindWarning, or else the code of the problem with which the change is refused unless the caller accepts this kind.
+	Kind Code   `json:"kind,omitempty"`
+	Text string `json:"text"`           // in English, or in German if Accept-Language prefers that
+	Ask  string `json:"ask,omitempty"`  // AskPerson or AskAlways if it is a question, and "" if it is only a warning
+	Next string `json:"next,omitempty"` // what to do about it, if that is more than to consent
 }
+
+// KindWarning is the kind of a caution that needs no consent.
+const KindWarning Code = "warning"
+
+// IsAdvisory reports whether a request without any header accepts the caution, and gets it with the response.
+func (c Caution) IsAdvisory() bool { return c.Kind == KindWarning || c.Kind == CodeNeedsConsent }
 
 // Values of Caution.Ask.
 const (

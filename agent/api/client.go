@@ -228,6 +228,7 @@ func (c *Client) send(ctx context.Context, method, path string, in any, q query)
 		return nil, fmt.Errorf("make request: %w", err)
 	}
 	req.Header = q.header
+	addConsent(req)
 	req.Header.Set("User-Agent", c.agent)
 	req.Header.Set("Accept", "application/json, "+ProblemType+", text/event-stream")
 	if in != nil {

@@ -30,11 +30,18 @@ type ClusterPlan struct {
 	Meta
 	Version  string          `json:"version"` // the version of the configuration that was compared
 	Changes  []ClusterChange `json:"changes"`
+	Kept     []ClusterObject `json:"kept,omitempty"`   // what the file's sections omit, and the cluster keeps
 	Widens   []Widening      `json:"widens,omitempty"` // if there are any, the changes need WidenAllow
 	Warnings []string        `json:"warnings,omitempty"`
 	Ends     Endings         `json:"ends,omitzero"`   // only for a dry run with HeaderAnnounce
 	Files    []SoleFiles     `json:"files,omitempty"` // only for a dry run; see HeaderFiles
 	Applied  bool            `json:"applied"`
+}
+
+// ClusterObject names an object of the configuration.
+type ClusterObject struct {
+	Kind string `json:"kind"` // the file's section, such as grants
+	Name string `json:"name"`
 }
 
 // Actions of a ClusterChange.
@@ -64,7 +71,7 @@ func (c *Client) ExportCluster(ctx context.Context, opts ...Option) (ClusterFile
 	return get[ClusterFile](ctx, c, "/v1/cluster/export", opts)
 }
 
-// ApplyCluster makes the cluster's configuration match a file. It makes all changes at once, or none.
+// ApplyCluster adds and changes what a file describes. It makes all changes at once, or none.
 func (c *Client) ApplyCluster(ctx context.Context, in ClusterApply, opts ...Option) (ClusterPlan, error) {
 	return exchange[ClusterPlan](ctx, c, http.MethodPost, "/v1/cluster/apply", in, opts)
 }

@@ -426,7 +426,7 @@ func (c *Client) publish(ctx context.Context, path string, in any, tell func(Fil
 		return Published{}, err
 	}
 
-	if ctx.Value(discardKey{}) != nil {
+	if accepted, _ := consentIn(ctx); accepted.Has(CodeDiscardsOutput) || ctx.Value(discardKey{}) != nil {
 		route, query, _ := strings.Cut(path, "?")
 		path = route + "?" + strings.TrimPrefix(query+"&"+ParamDiscardOutput, "&")
 	}
@@ -482,6 +482,7 @@ func (c *Client) stream(
 		return nil, fmt.Errorf("make request: %w", err)
 	}
 	req.Header = newQuery(opts).header
+	addConsent(req)
 	if body != nil {
 		setBody(req, body, size)
 	}

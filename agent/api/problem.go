@@ -15,7 +15,7 @@ type Problem struct {
 
 	// Widens is set with CodeWidensAccess. It is a pointer so that problems can be compared with ==.
 	Widens *[]Widening `json:"widens,omitempty"`
-	// Cautions is set with CodeNeedsConsent, and with CodeWidensAccess if the change has any.
+	// Cautions lists everything that the caller has yet to accept, and the warnings, if the code is the kind of a caution; see CautionsOf.
 	Cautions *[]Caution `json:"cautions,omitempty"`
 
 	Revision   uint64 `json:"-"` // X-Usher-Index

@@ -20,5 +20,13 @@ type Widening struct {
 	Named   bool   `json:"named,omitempty"`   // the request names the cause, so the widening is intended and not a side effect
 }
 
+// Caution returns the widening as a question. Only a side effect stops a script, so that scripts can change the settings that they name.
+func (w Widening) Caution() Caution {
+	if w.Named {
+		return Caution{Kind: CodeWidensAccess, Text: w.Text, Ask: AskPerson}
+	}
+	return Caution{Kind: CodeWidensAccess, Text: w.Text, Ask: AskAlways}
+}
+
 // Widen sets HeaderWiden to WidenAllow or WidenNever.
 func Widen(value string) Option { return func(q *query) { q.header.Set(HeaderWiden, value) } }

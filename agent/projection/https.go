@@ -19,10 +19,10 @@ func SignInLacksHTTPS(v fsm.View, a *fsm.Application) bool {
 }
 
 // ServesSignInHost reports whether the ports for door.https serve the host at which an application's users sign in, or did so until the
-// application that has this host was removed and added again.
-func ServesSignInHost(v fsm.View, a *fsm.Application) bool {
+// application that has this host was removed and added again. stored has the certificates, which v lacks if it is a draft.
+func ServesSignInHost(v, stored fsm.View, a *fsm.Application) bool {
 	host := signInOf(v.For(a), a).Host()
-	wasServed := a != nil && slices.Contains(a.HostNames(), host) && v.HasCertificate(host, fsm.StampOf(v.At()))
+	wasServed := a != nil && slices.Contains(a.HostNames(), host) && stored.HasCertificate(host, fsm.StampOf(v.At()))
 	return wasServed || slices.Contains(v.HTTPSHosts(), host)
 }
 

@@ -29,7 +29,6 @@ type Deps struct {
 	HashPassword     func(ctx context.Context, password string) (string, error)
 	HostProblems     func(fsm.View, *fsm.Application) []string
 	Accesses         func(record.Query) (record.Found, error)
-	Documents        func(*rest.Call, fsm.View) []string // the keys of all documents
 	TLSPort          int
 	Files            logarchive.Opener
 }

@@ -111,17 +111,39 @@ func (s *site) otherGrantWarnings(g *fsm.Grant) (out []string) {
 		func(text string) bool { return text == "" })
 }
 
-// reservesNothing names a wider grant that admits other users to the examples of a grant, and says how to keep them out.
-func (s *site) reservesNothing(g *fsm.Grant, p grant.Pattern, visits []visit) string {
+// openFolder explains that a path which ends in a slash leaves the pages below it to other users. It returns "" if it does not.
+func (s *site) openFolder(g *fsm.Grant) string {
+	folder := grant.PlaceOf(g).SlashedFolder()
+	isDecided := func(other *fsm.Grant) bool { return other.Path == folder+"/*" }
+	if folder == "" || slices.ContainsFunc(s.grants, isDecided) {
+		return ""
+	}
+
+	below := s.visits(pathSpots(folder + "/?*"))
+	if !slices.ContainsFunc(below, func(at visit) bool { return at.admitsOthers(g) }) {
+		return ""
+	}
+	return fmt.Sprintf("grant %s leaves the pages below %s open to other users; use the path %s/* to reserve them, or %[3]s for this one address",
+		g.Name, g.Path, folder)
+}
+
+// outside returns the entries that name a user whom a grant does not.
+func (s *site) outside(g *fsm.Grant, entries ...string) []string {
 	var grantees []string
 	for _, to := range g.To {
 		grantees = append(grantees, s.Names.Entry(to))
 	}
-	onlyGrantees := func(entries []string) bool { return len(grant.Outside(entries, grantees)) == 0 }
+	return grant.Outside(entries, grantees)
+}
 
-	// A grant of the other kind may keep everyone else out.
-	admitsOthers := func(at visit) bool { return !slices.ContainsFunc(at.admitted(), onlyGrantees) }
-	if !slices.ContainsFunc(visits, admitsOthers) {
+// admitsOthers reports whether a request is open to users whom a grant does not name. A grant of either kind may keep them out.
+func (at visit) admitsOthers(g *fsm.Grant) bool {
+	return !slices.ContainsFunc(at.admitted(), func(entries []string) bool { return len(at.site.outside(g, entries...)) == 0 })
+}
+
+// reservesNothing names a wider grant that admits other users to the examples of a grant, and says how to keep them out.
+func (s *site) reservesNothing(g *fsm.Grant, p grant.Pattern, visits []visit) string {
+	if !slices.ContainsFunc(visits, func(at visit) bool { return at.admitsOthers(g) }) {
 		return ""
 	}
 
@@ -131,7 +153,7 @@ func (s *site) reservesNothing(g *fsm.Grant, p grant.Pattern, visits []visit) st
 			continue
 		}
 
-		others := slices.DeleteFunc(slices.Clone(wider.To), func(to string) bool { return onlyGrantees([]string{s.Names.Entry(to)}) })
+		others := slices.DeleteFunc(slices.Clone(wider.To), func(to string) bool { return len(s.outside(g, s.Names.Entry(to))) == 0 })
 		if len(others) == 0 {
 			continue
 		}

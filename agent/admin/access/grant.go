@@ -1,13 +1,10 @@
 package access
 
 import (
-	"cmp"
-	"fmt"
 	"net/http"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
@@ -100,19 +97,16 @@ func (h *handlers) putGrant(c *rest.Call, in api.GrantSpec) (api.Grant, error) {
 		return api.Grant{}, err
 	}
 
-	row := GrantRow(before, name, in)
-	err = cmp.Or(CheckGrantees(in), CheckPattern(before, &row), checkTarget(c, before, &row), CheckApplication(before, &row))
+	row, err := GrantRow(before, name, in)
 	if err != nil {
 		return api.Grant{}, err
 	}
 	put := &fsm.PutGrant{Grant: row, If: c.Condition.Match}
-	c.Caution(safeguard.Lists(c.Locale(), in.To, cmp.Or(before.Grant(name), &fsm.Grant{}).To)...)
 
 	// If the preview fails, the state machine rejects the command too, or returns the result of a repeated request.
 	var changes []api.AccessChange
 	if after, err := before.Preview(put); err == nil {
 		changes = changesOf(c, before, after, after.Grant(name).Application)
-		c.Caution(c.Trial(before, after).FirstGrant(name, func() []string { return h.Documents(c, before) })...)
 	}
 	if _, err := c.ProposeWidening(put, grant.Openings(changes)); err != nil {
 		return api.Grant{}, err
@@ -125,68 +119,21 @@ func (h *handlers) putGrant(c *rest.Call, in api.GrantSpec) (api.Grant, error) {
 
 // GrantRow returns the row for a grant's definition. A grant for paths that names no reach opens only its paths, unless it is stored with
 // another reach.
-func GrantRow(v fsm.View, name string, in api.GrantSpec) fsm.Grant {
+func GrantRow(v fsm.View, name string, in api.GrantSpec) (fsm.Grant, error) {
 	row := fsm.Grant{Name: name, Application: in.Application, Document: in.Document, Path: in.Path, To: in.To, Reach: in.Reach}
+	if in.To == nil { // That is a mistake, unlike an empty list.
+		return row, rest.Invalid("the grant does not say to whom it gives access",
+			"set to: list user:NAME, group:NAME, signed-in or anyone, or write [] for nobody")
+	}
 	if row.Reach != "" || row.Path == "" {
-		return row
+		return row, nil
 	}
 
 	row.Reach = fsm.ReachPath
 	if old := v.Grant(name); old != nil && old.Path != "" {
 		row.Reach = old.Reach
 	}
-	return row
-}
-
-// CheckGrantees returns a problem if a grant lacks its list of users, which is a mistake, unlike an empty list.
-func CheckGrantees(in api.GrantSpec) error {
-	if in.To != nil {
-		return nil
-	}
-	return rest.Invalid("the grant does not say to whom it gives access",
-		"set to: list user:NAME, group:NAME, signed-in or anyone, or write [] for nobody")
-}
-
-// isMoved reports whether a grant is new, or has another pattern or application than in v. The checks below accept all other grants, so
-// that the users of a stored one can always be changed.
-func isMoved(v fsm.View, g *fsm.Grant) bool {
-	old := v.Grant(g.Name)
-	return old == nil || old.Application != cmp.Or(g.Application, fsm.DefaultApplication) || grant.PlaceOf(old) != grant.PlaceOf(g)
-}
-
-// CheckPattern returns a problem if a grant gets a list or a regular expression as its pattern.
-func CheckPattern(v fsm.View, g *fsm.Grant) error {
-	why, next := grant.ListAdvice(grant.PlaceOf(g))
-	if why == "" || !isMoved(v, g) {
-		return nil
-	}
-	return rest.Invalid(why+", so it may protect nothing", next)
-}
-
-// CheckApplication returns a problem if a grant goes to a default application that has no engine.
-func CheckApplication(v fsm.View, g *fsm.Grant) error {
-	known := grant.ApplicationsOf(v)
-	if cmp.Or(g.Application, fsm.DefaultApplication) != fsm.DefaultApplication || !known.DefaultUnused || !isMoved(v, g) {
-		return nil
-	}
-	return rest.Invalid("the grant would protect nothing, because application default has no engine",
-		"name its application, which is one of: "+excerpt.List(known.Named, 10, ", "))
-}
-
-// checkTarget returns a problem if a grant gets a pattern with a query, a fragment or its application's name. Such a pattern may be meant
-// literally, so a caller who has not opted in to questions only gets the grant's warning.
-func checkTarget(c *rest.Call, v fsm.View, g *fsm.Grant) error {
-	if !c.Asks() || !isMoved(v, g) {
-		return nil
-	}
-	if why, next := grant.QueryAdvice(grant.PlaceOf(g)); why != "" {
-		return rest.Invalid("the grant would match no request, because "+why, next)
-	}
-	if named, document := keyIn(v, g); named != "" {
-		return rest.Invalid("the grant would protect nothing, because its document begins with the name of an application",
-			fmt.Sprintf("use the application %s and the document %s", named, document))
-	}
-	return nil
+	return row, nil
 }
 
 func removeGrant(c *rest.Call, _ api.Nothing) (api.Nothing, error) {

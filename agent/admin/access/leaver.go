@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
@@ -164,6 +165,6 @@ func LeaverOf(c *rest.Call, v fsm.View, name string) Leaver {
 // warn adds sentences to the cautions of a request.
 func warn(c *rest.Call, texts ...string) {
 	for _, text := range texts {
-		c.Caution(api.Caution{Text: text})
+		c.Caution(safeguard.Warning(text)...)
 	}
 }

@@ -110,7 +110,7 @@ func (h *handlers) putProvider(c *rest.Call, in api.ProviderChange) (api.Provide
 	if err != nil {
 		return api.Provider{}, err
 	}
-	if err := proposeProvider(c, cmd); err != nil {
+	if _, err := c.Propose(cmd); err != nil {
 		return api.Provider{}, err
 	}
 	return providerIn(c.View, name)
@@ -232,26 +232,8 @@ func (d Deps) sealKeytab(c *rest.Call, cmd *fsm.PutProvider, in api.ProviderChan
 }
 
 func removeProvider(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
-	cmd := &fsm.RemoveProvider{Name: c.Request.PathValue("name"), If: c.Condition.Match}
-	return api.Nothing{}, proposeProvider(c, cmd)
-}
-
-// proposeProvider changes or removes a provider, unless grant.CheckLocalProvider objects.
-func proposeProvider(c *rest.Call, cmd fsm.Command) error {
-	before, err := c.Read()
-	if err != nil {
-		return err
-	}
-	draft := before.Draft()
-	rejection := draft.Apply(cmd)
-	if rejection == nil { // Otherwise the state machine reports and audits the rejection.
-		if err := grant.CheckLocalProvider(before, draft.View()); err != nil {
-			return rest.NewProblem(http.StatusConflict, api.CodeConflict, err.Error(),
-				"remove them first with usher user remove NAME, or keep the provider")
-		}
-	}
-	_, err = c.Propose(cmd)
-	return err
+	_, err := c.Propose(&fsm.RemoveProvider{Name: c.Request.PathValue("name"), If: c.Condition.Match})
+	return api.Nothing{}, err
 }
 
 func (h *handlers) testProvider(c *rest.Call, in api.ProviderTestUser) (api.ProviderTest, error) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/ushercluster/usher/agent/admin/files"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door"
@@ -35,7 +35,7 @@ func siteOf(v fsm.View, application string, stored fsm.View) *site {
 	}
 	return &site{
 		Site: doors, v: v.For(a), app: a, grants: v.GrantsOf(application),
-		apps: sync.OnceValue(func() []string { return files.AppNames(stored) }),
+		apps: sync.OnceValue(func() []string { return safeguard.AppNames(stored) }),
 	}
 }
 

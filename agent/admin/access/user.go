@@ -73,12 +73,11 @@ func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
 
 	before := c.Backend().View()
 	put := &fsm.PutUser{User: row, If: c.Condition.Match, Role: fsm.Role(in.Role)}
-	c.Caution(safeguard.Lists(c.Locale(), in.Groups, cmp.Or(before.User(row.Name), &fsm.User{}).Groups)...)
 	c.Caution(safeguard.ShortPassword(c.Locale(), row.Name, in.Password)...)
 	warn(c, LeaverOf(c, before, row.Name).SetDisabled(put, in.Disabled)...)
 	if after, err := before.Preview(put); err == nil { // Otherwise the state machine rejects the command too.
 		changed, _ := userIn(after, row.Name)
-		c.Caution(append(c.Trial(before, after).InheritedAccess(), safeguard.OutrankedRole(c.Locale(), changed, in.Role)...)...)
+		c.Caution(safeguard.OutrankedRole(c.Locale(), changed, in.Role)...)
 	}
 
 	if _, err := c.Propose(put); err != nil {

@@ -114,7 +114,7 @@ func (s *site) unmatchedPattern(g *fsm.Grant) []string {
 
 	isPattern, isFile := strings.ContainsAny(g.Path, "*?"), path.Ext(g.Path) != ""
 	isPublic := slices.Contains(g.To, fsm.ToAnyone) // A webhook or a probe usually is a single address.
-	if g.Path != "" && !isPattern && !isFile && !isPublic {
+	if g.Path != "" && !isPattern && !isFile && !isPublic && s.openFolder(g) == "" {
 		return []string{fmt.Sprintf("%s matches only this one address, and not the pages below it; for a folder, use the path %s/*",
 			g.Path, strings.TrimSuffix(g.Path, "/"))}
 	}
@@ -185,8 +185,10 @@ const SettingAccess = "sign_in.access"
 
 // GrantAdvice returns advice for an application whose grants give no user access.
 func GrantAdvice(v fsm.View, a *fsm.Application) string {
-	if len(v.GrantsOf(fsm.ApplicationName(a))) > 0 {
+	if grants := v.GrantsOf(fsm.ApplicationName(a)); slices.ContainsFunc(grants, hasGrantees) {
 		return "set user.source so that the door can identify users: see " + signInPage
+	} else if len(grants) > 0 {
+		return "give users access with usher grant set " + grants[0].Name + " --to WHO"
 	}
 	if a == nil {
 		return "give users access with usher grant add, or with usher setting set " + SettingAccess + " signed-in"
@@ -195,14 +197,18 @@ func GrantAdvice(v fsm.View, a *fsm.Application) string {
 		"--setting %s=signed-in", a.Name, SettingAccess)
 }
 
+func hasGrantees(g *fsm.Grant) bool { return len(g.To) > 0 }
+
 const signInPage = "docs/serve/sign-in.md"
 
 // grantActions returns the steps of GrantAdvice.
 func grantActions(v fsm.View, a *fsm.Application) []api.Action {
 	name := fsm.ApplicationName(a)
 	switch {
-	case len(v.GrantsOf(name)) > 0:
+	case slices.ContainsFunc(v.GrantsOf(name), hasGrantees):
 		return []api.Action{{Page: signInPage}}
+	case len(v.GrantsOf(name)) > 0:
+		return []api.Action{{Command: "grant add", Name: name}}
 	case a == nil:
 		return []api.Action{{Command: "grant add"}, {Command: "setting set", Name: SettingAccess}}
 	}
@@ -259,7 +265,7 @@ func Warnings(s overview.State) []api.Warning {
 
 // withoutEffect explains why a grant has no effect. It returns "" if the grant is effective. s may be nil.
 func withoutEffect(v fsm.View, s *site, g *fsm.Grant, defaultUnused bool) string {
-	named, _ := keyIn(v, g)
+	named, _ := grant.KeyIn(v, g)
 	syntax, next := grant.ListAdvice(grant.PlaceOf(g))
 	switch {
 	case syntax != "":
@@ -275,17 +281,7 @@ func withoutEffect(v fsm.View, s *site, g *fsm.Grant, defaultUnused bool) string
 	if s == nil {
 		return ""
 	}
-	return s.mismatch(g)
-}
-
-// keyIn splits the document of a grant if it is a key, such as apps:sales, where a name belongs. Otherwise application is "".
-func keyIn(v fsm.View, g *fsm.Grant) (application, document string) {
-	application, document, isKey := strings.Cut(g.Document, ":")
-	mayBeMeant := cmp.Or(g.Application, fsm.DefaultApplication) == fsm.DefaultApplication || application == g.Application
-	if !isKey || !mayBeMeant || v.Application(application) == nil {
-		return "", ""
-	}
-	return application, cmp.Or(document, "*")
+	return cmp.Or(s.mismatch(g), s.openFolder(g))
 }
 
 // ClosedAdvice says what to do about closed engines.

@@ -33,7 +33,7 @@ type Deps struct {
 	Statistics      *stats.Keeper
 	Debug           Debug
 	ValidateSetting func(key, value string) error
-	CheckPorts      func(fsm.Command) error
+	GuardRemoval    func(*rest.Call, fsm.Command) error // see removal.Checker.GuardNode
 	Seal            func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
 	Open            func(name string) ([]byte, error)
 	SavedSnapshots  func() ([]api.SavedSnapshot, error)

@@ -38,7 +38,7 @@ func (h *handlers) nodeRoutes() []rest.Route {
 		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/standby", fsm.KindSetNodeState,
 			"Put a node on standby: it gets no sessions until it is activated", h.standbyNode, rest.WithScope, rest.WithCondition,
 			rest.WithOptionalBody),
-		rest.WriteRoute(http.MethodDelete, "/v1/nodes/{id}", fsm.KindRemoveNode, "Remove a node from the cluster permanently", removeNode,
+		rest.WriteRoute(http.MethodDelete, "/v1/nodes/{id}", fsm.KindRemoveNode, "Remove a node from the cluster permanently", h.removeNode,
 			rest.WithQuery("force", "remove the node even if the remaining voters have no quorum, or no other node has its files"), rest.WithAnyLevel),
 		rest.FindRoute("/v1/engines", fsm.RoleViewer, "List the engines of all nodes",
 			h.listEngines, rest.WithFallback, rest.WithFind("name", "node", "health", "sessions"),
@@ -282,7 +282,7 @@ func (h *handlers) setNodeState(c *rest.Call, to peer.State, in api.StateChange)
 	return h.changeNode(c, n.ID, &fsm.DrainNode{ID: n.ID, If: cmd.If, Until: cmd.Until, Reason: cmd.Reason, Then: in.Then})
 }
 
-func removeNode(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+func (h *handlers) removeNode(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	force, err := c.BoolParam("force")
 	if err != nil {
 		return api.Nothing{}, err
@@ -297,7 +297,7 @@ func removeNode(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	}
 
 	if !force {
-		if err := c.GuardFiles(p.Command); err != nil {
+		if err := h.GuardRemoval(c, p.Command); err != nil {
 			return api.Nothing{}, err
 		}
 	}

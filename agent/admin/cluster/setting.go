@@ -115,15 +115,6 @@ func (d Deps) CheckSetting(c *rest.Call, key, value string) error {
 	return c.CheckNoLockout(key, canon)
 }
 
-// proposeSettings checks the doors' ports for the command as a whole, because several settings decide them together.
-func (h *handlers) proposeSettings(c *rest.Call, cmd fsm.Command) error {
-	if err := h.CheckPorts(cmd); err != nil {
-		return rest.Invalid(err.Error(), "")
-	}
-	_, err := c.Propose(cmd)
-	return err
-}
-
 func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, error) {
 	spec, err := requestedSetting(c)
 	if err != nil {
@@ -136,7 +127,7 @@ func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, e
 		return api.Setting{}, err
 	}
 	before := c.Backend().View()
-	if err := h.proposeSettings(c, &fsm.SetSetting{Key: spec.Key, Value: in.Value, If: c.Condition.Match}); err != nil {
+	if _, err := c.Propose(&fsm.SetSetting{Key: spec.Key, Value: in.Value, If: c.Condition.Match}); err != nil {
 		return api.Setting{}, err
 	}
 	out := settingOf(c.View, spec)
@@ -216,7 +207,7 @@ func (h *handlers) unsetSetting(c *rest.Call, _ api.Nothing) (api.Setting, error
 		return api.Setting{}, err
 	}
 	before := c.Backend().View()
-	if err := h.proposeSettings(c, &fsm.UnsetSetting{Key: spec.Key, If: c.Condition.Match}); err != nil {
+	if _, err := c.Propose(&fsm.UnsetSetting{Key: spec.Key, If: c.Condition.Match}); err != nil {
 		return api.Setting{}, err
 	}
 	out := settingOf(c.View, spec)
@@ -276,7 +267,7 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 		}
 	}
 	before := c.Backend().View()
-	if err := h.proposeSettings(c, &fsm.ImportSettings{Pairs: rest.PairsOf(values), Reset: in.Reset}); err != nil {
+	if _, err := c.Propose(&fsm.ImportSettings{Pairs: rest.PairsOf(values), Reset: in.Reset}); err != nil {
 		return api.Settings{}, err
 	}
 	out := exported(c.View, false)

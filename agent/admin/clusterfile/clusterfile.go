@@ -5,7 +5,8 @@
 //	state ------------------compare----------------+--> the difference that the operator sees
 //
 // The difference compares two states, not the file with a state, so defaults and spellings never appear as changes, and side effects
-// always do. To add a kind of object to the file, list it in kinds.
+// always do. The rules are those of the routes, because rest.Call.Judge applies them to the commands. To add a kind of
+// object to the file, list it in kinds.
 package clusterfile
 
 import (
@@ -14,7 +15,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/rest"
-	"github.com/ushercluster/usher/agent/admin/sessions"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/password"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
@@ -26,8 +26,6 @@ type Deps struct {
 	Access       access.Deps
 	ValidateRule func(resource, condition string) error
 	ValidateTask func(fsm.Task) error
-	CheckPorts   func(before, after fsm.View) error
-	Engines      sessions.EngineReviewer
 }
 
 type handlers struct {
@@ -82,9 +80,7 @@ func (h *handlers) applyOnce(c *rest.Call, in api.ClusterApply) (api.ClusterPlan
 	case err != nil || len(out.Changes) == 0:
 		return out, err
 	case in.DryRun:
-		removal := c.Removal(v, p.commands...)
-		out.Files = removal.Files
-		out.Warnings = append(out.Warnings, removal.Warnings...)
+		out.Files = p.verdict.Files
 		out.Ends = c.Endings(p.commands...)
 		return out, nil
 	case in.Version != "" && in.Version != out.Version:
@@ -92,5 +88,5 @@ func (h *handlers) applyOnce(c *rest.Call, in api.ClusterApply) (api.ClusterPlan
 			"the configuration was changed after it was compared, so nothing was applied", "try again to see the new difference")
 	}
 	out.Applied = true
-	return out, c.ProposeTransaction(v, p.commands, out.Widens)
+	return out, c.ProposeTransaction(v, p.commands, p.verdict)
 }

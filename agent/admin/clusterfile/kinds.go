@@ -12,7 +12,6 @@ import (
 	"github.com/ushercluster/usher/agent/admin/cluster"
 	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/rest"
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/admin/sessions"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
@@ -32,6 +31,8 @@ type kind struct {
 
 	canonical func(fsm.View, string) string  // optional: the stored spelling of a name
 	order     func([]yamlfile.Pair) []string // optional: the order in which entries are planned
+
+	isAutomatic func(fsm.View, string) bool // optional: whether usher has made an object, so that no file is expected to list it
 }
 
 // kinds returns all kinds of objects in a cluster file. Each kind comes after the kinds that its objects can refer to.
@@ -43,9 +44,10 @@ func kinds() []kind {
 	}, {
 		section: "libraries", names: namesOf(configuredLibraries, func(r *fsm.Library) string { return r.Name }),
 		get: getter(fsm.View.Library, libraryOf), put: putter(putLibrary), remove: removeLibrary, pruneLast: true,
+		isAutomatic: func(v fsm.View, name string) bool { return name == api.AppDataLibrary || isByUsher(v.Library(name).By) },
 	}, {
 		section: "settings", names: settingNames, get: settingOf,
-		put: normalized(NormalizeSetting, putter(putSetting)), remove: removeSetting,
+		put: normalized(NormalizeSetting, putter(putSetting)), remove: removeSetting, isAutomatic: isAutomaticSetting,
 	}, {
 		section: "applications", names: namesOf(fsm.View.Applications, func(r *fsm.Application) string { return r.Name }),
 		get: getter(fsm.View.Application, applicationOf), put: normalized(normalizeApplication, putter(putApplication)),
@@ -80,8 +82,14 @@ func kinds() []kind {
 	}, {
 		section: "nodes", names: namesOf(fsm.View.Nodes, func(r *fsm.Node) string { return r.Name }),
 		get: getter(nodeNamed, func(_ fsm.View, n *fsm.Node) any { return nodeEntry{n.Tags} }), put: putter(putNode),
-		remove: func(*planner, string) error { return nil }, // Nodes are not pruned, so one that joined after the export keeps its tags.
+		remove:      func(*planner, string) error { return nil }, // Nodes are not pruned, so one that joined after the export keeps its tags.
+		isAutomatic: func(v fsm.View, name string) bool { return len(nodeNamed(v, name).Tags) == 0 },
 	}}
+}
+
+// isByUsher reports whether a node or usher init has written a row, rather than a caller of the API.
+func isByUsher(actor string) bool {
+	return actor == fsm.Actor{}.String() || strings.HasPrefix(actor, "node:")
 }
 
 func namesOf[Row any](rows func(fsm.View) []*Row, name func(*Row) string) func(fsm.View) []string {
@@ -179,9 +187,6 @@ func removeLibrary(p *planner, name string) error {
 		p.warn("library %s is not pruned, because it has files: remove it with usher library remove", name)
 		return nil
 	}
-	if err := files.CheckUnused(p.draft.View(), name); err != nil {
-		return err
-	}
 	return p.do(&fsm.RemoveLibrary{Name: name})
 }
 
@@ -211,6 +216,11 @@ func settingOf(v fsm.View, key string) any {
 	default:
 		return row.Value
 	}
+}
+
+func isAutomaticSetting(v fsm.View, key string) bool {
+	row := v.SettingRow(key)
+	return row == nil || isByUsher(row.By) || key == signInAccess && row.Value == fsm.AccessGranted
 }
 
 func putSetting(p *planner, key, value string) error {
@@ -262,8 +272,8 @@ func putApplication(p *planner, name string, in applicationEntry) error {
 	row.Maintenance = *cmp.Or(in.Maintenance, &stored.Maintenance)
 	row.Seats = in.Seats != nil && *in.Seats
 	if stored.Seats && in.Seats == nil {
-		p.widens = append(p.widens, api.Widening{Text: "application " + name + ": the file omits seats, which admits users without a " +
-			"license seat; add seats: true to keep them, or false to end them"})
+		p.verdict.Widenings = append(p.verdict.Widenings, api.Widening{Text: "application " + name + ": the file omits seats, which admits " +
+			"users without a license seat; add seats: true to keep them, or false to end them"})
 	}
 
 	if old != nil && v.Access(old) == fsm.AccessGranted && !row.HasSetting(signInAccess) {
@@ -299,7 +309,6 @@ func putUser(p *planner, name string, in userEntry) error {
 		return err
 	}
 
-	p.caution(safeguard.Lists(p.call.Locale(), in.Groups, cmp.Or(old, &fsm.User{}).Groups))
 	put := &fsm.PutUser{User: fsm.User{Name: name, Groups: in.Groups, Hash: hash}}
 	p.warnings = append(p.warnings, p.leaver(name).SetDisabled(put, in.Disabled)...)
 	p.endedTokens = append(p.endedTokens, put.Suspend...)
@@ -324,26 +333,15 @@ func grantOf(_ fsm.View, g *fsm.Grant) any {
 }
 
 func putGrant(p *planner, name string, in api.GrantSpec) error {
-	if err := access.CheckGrantees(in); err != nil {
+	row, err := access.GrantRow(p.before, name, in)
+	if err != nil {
 		return err
 	}
-	row := access.GrantRow(p.before, name, in)
 
-	// Only the restore of a snapshot sets KeepSecrets. Its grants are not new, and no one could correct them in the file.
+	// Only the restore of a snapshot sets KeepSecrets. Its grants are not new, so they get no default.
 	if p.in.KeepSecrets {
 		row.Reach = in.Reach
-		return p.do(&fsm.PutGrant{Grant: row})
 	}
-
-	if err := access.CheckPattern(p.before, &row); err != nil {
-		return err
-	}
-	// A file that names the default application may come before the machines that have its engines.
-	if err := access.CheckApplication(p.draft.View(), &row); err != nil && in.Application == "" {
-		return err
-	}
-
-	p.caution(safeguard.Lists(p.call.Locale(), in.To, cmp.Or(p.before.Grant(name), &fsm.Grant{}).To))
 	return p.do(&fsm.PutGrant{Grant: row})
 }
 
@@ -434,11 +432,6 @@ func putTask(p *planner, name string, in taskEntry) error {
 		return err
 	}
 
-	hasNewOutput := old == nil || !slices.Equal(taskspec.Of(old, p.before.TaskFiles(name)).Writes, in.Writes)
-	if (in.Program != "" || len(in.Writes) > 0) && hasNewOutput {
-		p.caution(safeguard.EffectOnPeople(p.call.Locale(), name, in.Writes, p.draft.View().WritableLibraries()))
-	}
-
 	var cmd fsm.Command = &fsm.PutTask{Task: row}
 	if writes := taskspec.Writes(in.Writes); len(writes) > 0 {
 		cmd = &fsm.PutWritingTask{Task: row, Writes: writes}
@@ -459,9 +452,6 @@ func documentOf(_ fsm.View, e *fsm.CatalogueEntry) any {
 }
 
 func putDocument(p *planner, name string, in documentEntry) error {
-	if p.before.CatalogueEntry(name) == nil {
-		p.caution(safeguard.UselessEntry(p.call.Locale(), p.draft.View(), name))
-	}
 	return p.do(&fsm.PutCatalogueEntry{Entry: fsm.CatalogueEntry{
 		Document: name, Title: in.Title, Text: in.Text, Category: in.Category, Hidden: in.Hidden, Picture: in.Picture,
 	}})

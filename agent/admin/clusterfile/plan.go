@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
@@ -31,8 +32,8 @@ type planner struct {
 
 	commands    []fsm.Command
 	warnings    []string
-	endedTokens []string       // the IDs of the tokens that the commands revoke or suspend
-	widens      []api.Widening // those that only the file shows, not the two states
+	endedTokens []string          // the IDs of the tokens that the commands revoke or suspend
+	verdict     safeguard.Verdict // until the commands are judged, only what the file shows and the states do not
 
 	current  object              // the object that is being planned
 	replaced map[object][]string // the fields whose secrets get new values
@@ -74,30 +75,18 @@ func (p *planner) plan() (api.ClusterPlan, error) {
 		return api.ClusterPlan{}, err
 	}
 	after := final.View()
-	if err := p.CheckPorts(p.before, after); err != nil {
-		return api.ClusterPlan{}, rest.Invalid(err.Error(), "")
-	}
-	if err := grant.CheckLocalProvider(p.before, after); err != nil {
-		return api.ClusterPlan{}, rest.Invalid(err.Error(), "keep the provider in the file, or remove these users too")
-	}
-	review, err := p.Engines.Review(p.call, p.before, after)
-	if err != nil {
+	if err := p.judge(sections, after); err != nil {
 		return api.ClusterPlan{}, err
 	}
-	for _, doubt := range review.Doubts { // These do not stop a file, which often comes before the machines that it describes.
-		p.warn("%s", doubt.Detail)
-	}
 
-	trial := p.call.Trial(p.before, after)
-	trial.Entries = after.Catalogue
 	p.warnOfLockouts(after)
-	p.caution(append(trial.Cautions(), review.Cautions...))
 	p.warnOfGrants(after)
 	p.warnings = append(p.warnings, access.LossWarnings(p.call.Locale(), p.before, after, p.endedTokens...)...)
 	p.warnOfUnusedSecrets()
-
-	widens := slices.Concat(trial.Widenings(), omittedHTTPS(p.before, after), p.widens)
-	return api.ClusterPlan{Version: p.before.ConfigurationVersion(), Changes: p.changes(after), Widens: widens, Warnings: p.warnings}, nil
+	return api.ClusterPlan{
+		Version: p.before.ConfigurationVersion(), Changes: p.changes(after), Kept: p.kept(sections, after), Widens: p.verdict.Widenings,
+		Warnings: p.warnings,
+	}, nil
 }
 
 func (p *planner) planSection(s section) error {
@@ -171,22 +160,44 @@ func (p *planner) prune(s section) error {
 	if !p.in.Prune {
 		return nil
 	}
+	for _, name := range slices.Backward(s.omitted(p.draft.View())) {
+		if err := s.remove(p, name); err != nil {
+			return p.pruneFault(s, name, err)
+		}
+	}
+	return nil
+}
+
+func (p *planner) pruneFault(s section, name string, err error) error {
+	return &yamlfile.Error{
+		Line: s.line, What: fmt.Sprintf("cannot prune %s: %s", strings.TrimSuffix(s.section+"."+name, "."), p.explain(err).Detail),
+		Next: "add it to the file, or remove what depends on it",
+	}
+}
+
+// omitted returns the names of the objects in a state that the section does not list.
+func (s section) omitted(v fsm.View) []string {
 	listed := map[string]bool{}
 	for _, e := range s.entries {
 		listed[e.Key] = true
 	}
-	for _, name := range slices.Backward(s.names(p.draft.View())) {
-		if listed[name] {
-			continue
-		}
-		if err := s.remove(p, name); err != nil {
-			return &yamlfile.Error{
-				Line: s.line, What: fmt.Sprintf("cannot prune %s.%s: %s", s.section, name, p.explain(err).Detail),
-				Next: "add it to the file, or remove what depends on it",
+	return slices.DeleteFunc(s.names(v), func(name string) bool { return listed[name] })
+}
+
+// kept lists the objects that the file's sections omit and that stay, except those that no operator has defined.
+func (p *planner) kept(sections []section, after fsm.View) (out []api.ClusterObject) {
+	if p.in.KeepSecrets { // A restore of single objects omits all others on purpose.
+		return nil
+	}
+
+	for _, s := range sections {
+		for _, name := range s.omitted(after) {
+			if s.isAutomatic == nil || !s.isAutomatic(after, name) {
+				out = append(out, api.ClusterObject{Kind: s.section, Name: name})
 			}
 		}
 	}
-	return nil
+	return out
 }
 
 // pruneRoles leaves out new roles for local users whom the file does not have. Pruning a user removes the role too, so the next run
@@ -232,6 +243,9 @@ func (p *planner) explain(err error) *api.Problem {
 	if rejected, ok := errors.AsType[*fsm.Error](err); ok {
 		return rest.Invalid(p.call.ProblemOf(rejected).Detail, "")
 	}
+	if refusal, ok := errors.AsType[*safeguard.Refusal](err); ok {
+		return rest.Invalid(refusal.Text, refusal.Next)
+	}
 	if problem, ok := errors.AsType[*api.Problem](err); ok {
 		return problem
 	}
@@ -265,15 +279,12 @@ func quotedLine(n *yaml.Node, message string) int {
 
 // closeEngines closes the protected engines that applications lose, as the routes for single applications do.
 func (p *planner) closeEngines() error {
-	var patterns []string
-	for _, a := range p.before.Applications() {
-		patterns = append(patterns, grant.PatternsToClose(p.before, p.draft.View(), a.Name)...)
-	}
-	if len(patterns) == 0 {
+	patterns, closing := p.call.Trial(p.before, p.draft.View()).EnginesToClose()
+	if closing == nil {
 		return nil
 	}
 	p.warn("the engines %s lose their application, and are added to %s", strings.Join(patterns, ", "), fsm.SettingClosed)
-	return p.do(&fsm.SetSetting{Key: fsm.SettingClosed, Value: strings.Join(union(patterns, fsm.EngineClosed.In(p.before)), ",")})
+	return p.do(closing)
 }
 
 func (p *planner) warnOfLockouts(after fsm.View) {

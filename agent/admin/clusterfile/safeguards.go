@@ -1,20 +1,50 @@
 package clusterfile
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
 	"github.com/ushercluster/usher/fsm"
 )
 
-// caution adds cautions to the plan as warnings, because it is shown before the one question of usher cluster apply.
-func (p *planner) caution(all []api.Caution) {
-	for _, c := range all {
-		if !slices.Contains(p.warnings, c.Text) {
+// judge applies the rules to the commands. The plan lists the cautions as warnings, because it is shown before the one question of usher
+// cluster apply.
+func (p *planner) judge(sections []section, after fsm.View) error {
+	trial := p.call.Trial(p.before, after, p.commands...)
+	trial.Entries, trial.IsFile, trial.IsRestore = after.Catalogue, true, p.in.KeepSecrets
+	verdict, err := p.call.Judge(trial)
+	if err != nil {
+		return p.locate(sections, err)
+	}
+
+	verdict.Add(p.verdict.Cautions...)
+	verdict.Widenings = slices.Concat(verdict.Widenings, omittedHTTPS(p.before, after), p.verdict.Widenings)
+	p.verdict = verdict
+	for _, c := range verdict.Cautions {
+		if c.IsAdvisory() { // The plan has a field of its own for files.
 			p.warn("%s", c.Text)
 		}
 	}
+	return nil
+}
+
+// locate gives a refusal the line of its object, or that of the section from which the object is pruned.
+func (p *planner) locate(sections []section, err error) error {
+	refusal, ok := errors.AsType[*safeguard.Refusal](err)
+	at := slices.IndexFunc(sections, func(s section) bool { return ok && s.section == refusal.Section })
+	if at < 0 {
+		return err
+	}
+
+	s := sections[at]
+	if i := slices.IndexFunc(s.entries, func(e yamlfile.Pair) bool { return e.Key == refusal.Name }); i >= 0 {
+		return p.fault(s, s.entries[i], err)
+	}
+	return p.pruneFault(s, refusal.Name, err)
 }
 
 // omittedHTTPS returns a widening for each application that the file keeps, and whose HTTPS ends because the file does not mention

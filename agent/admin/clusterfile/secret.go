@@ -148,7 +148,7 @@ func (p *planner) passwordHash(ref string, old *fsm.User) (string, error) {
 		return value, password.CheckHash(value)
 	}
 
-	p.caution(safeguard.ShortPassword(p.call.Locale(), p.current.name, value))
+	p.verdict.Add(safeguard.ShortPassword(p.call.Locale(), p.current.name, value)...)
 	return p.passwords.Hash(p.call.Ctx, value)
 }
 

@@ -305,11 +305,6 @@ func uploadApp(v *request, form url.Values) (*pageModel, error) {
 		return nil, &fieldError{"zip", sentence(err.Error())}
 	}
 
-	warning, err := v.checkSavedFiles(a, folder, form)
-	if err != nil {
-		return nil, err
-	}
-
 	for i := range content {
 		f, err := folder.Open(content[i].Path)
 		if err != nil {
@@ -338,11 +333,7 @@ func uploadApp(v *request, form url.Values) (*pageModel, error) {
 		return nil, err
 	}
 
-	page, err := v.startApp(a.Name, done.At)
-	if err == nil && warning != "" {
-		return v.warned(v.T("App deployed"), at("apps", a.Name), warning), nil
-	}
-	return page, err
+	return v.startApp(a.Name, done.At)
 }
 
 // recordOf returns the content of apps.RecordFile for an upload, or nil. It fails if the app certainly cannot run.

@@ -59,7 +59,10 @@ func (p *applicationPage) findProblems() {
 		}
 	}
 	for _, text := range p.Application.HostProblems {
-		p.Todo = append(p.Todo, alarm{Warning: api.Warning{ID: text}, Line: sentence(text), Buttons: p.Advised(text)})
+		isShown := func(a alarm) bool { return a.Text != "" && strings.HasPrefix(text, a.Text) }
+		if !slices.ContainsFunc(p.Todo, isShown) {
+			p.Todo = append(p.Todo, alarm{Warning: api.Warning{ID: text}, Line: sentence(text), Buttons: p.Advised(text)})
+		}
 	}
 }
 

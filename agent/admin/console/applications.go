@@ -207,11 +207,7 @@ func putApplication(v *request, form url.Values) (*pageModel, error) {
 		return nil, err
 	}
 
-	options := sparingPages(form, only)
-	if codes := accepted(form); len(codes) > 0 {
-		options = append(options, api.Accept(codes...))
-	}
-	if _, err = v.api.PutApplication(v.ctx(), name, spec, options...); err != nil {
+	if _, err = v.api.PutApplication(v.ctx(), name, spec, sparingPages(form, only)...); err != nil {
 		return nil, err
 	}
 	if form.Get("https") != "" && form.Get("terms") != "" {

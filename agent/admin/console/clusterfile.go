@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 )
 
 // exportCluster returns the output of usher cluster export as a download.
@@ -39,6 +40,8 @@ func applyCluster(v *request, form url.Values) (*pageModel, error) {
 	switch {
 	case err != nil:
 		return nil, err
+	case len(plan.Changes) == 0 && len(plan.Kept) > 0:
+		return nil, &fieldError{"file", v.T("This file changes nothing.") + " " + v.describeKept(plan.Kept)}
 	case len(plan.Changes) == 0:
 		return nil, &fieldError{"file", v.T("The cluster already matches this file.")}
 	case form.Get("seen") != plan.Version, len(plan.Widens) > 0 && form.Get(widenField) == "",
@@ -46,7 +49,8 @@ func applyCluster(v *request, form url.Values) (*pageModel, error) {
 		return v.dialogModel(v.planDialog(plan, in.File, form)), nil
 	}
 	in.DryRun, in.Version = false, plan.Version
-	_, err = v.api.ApplyCluster(v.ctx(), in, filesConsent(form))
+	v.consent = append(v.consent, api.CodeNeedsConsent) // The preview has shown the questions.
+	_, err = v.api.ApplyCluster(v.ctx(), in)
 	return redirectTo(at("settings")), err
 }
 
@@ -68,25 +72,31 @@ func (v *request) planDialog(plan api.ClusterPlan, file []byte, form url.Values)
 	if plan.Ends.Pages > 0 {
 		q.Text = append(q.Text, sentence(plan.Ends.String()))
 	}
-	for _, w := range plan.Widens {
-		q.Text = append(q.Text, sentence(w.Text))
-	}
-	if q.Danger = len(plan.Widens) > 0; q.Danger {
-		q.Fields = append(q.Fields, field{Name: widenField, Kind: "check", Label: v.T("Make this change although it widens access")})
+	if len(plan.Kept) > 0 {
+		q.Text = append(q.Text, v.describeKept(plan.Kept))
 	}
 
+	var kinds []api.Code
+	for _, w := range plan.Widens {
+		q.Text, kinds = append(q.Text, sentence(w.Text)), append(kinds, api.CodeWidensAccess)
+	}
 	for _, f := range plan.Files {
-		q.Text = append(q.Text, sentence(f.Text)+" "+sentence(f.Next))
+		q.Text, kinds = append(q.Text, sentence(f.Text)+" "+sentence(f.Next)), append(kinds, api.CodeFilesStranded)
 	}
-	if len(plan.Files) > 0 {
-		q.Danger = true
-		q.Fields = append(q.Fields, v.abandonBox(form))
-	}
+	q.Danger, q.Consents = len(kinds) > 0, v.boxesFor(nil, kinds...)
 
 	for _, c := range plan.Changes {
 		q.Preview = append(q.Preview, v.describeClusterChange(c))
 	}
 	return q
+}
+
+func (v *request) describeKept(all []api.ClusterObject) string {
+	var names []string
+	for _, kept := range all {
+		names = append(names, kept.Kind+"/"+kept.Name)
+	}
+	return v.T("The cluster keeps these objects, which the file omits: %s.", excerpt.List(names, 50, ", "))
 }
 
 func (v *request) describeClusterChange(c api.ClusterChange) string {

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"cmp"
 	"net/url"
 	"slices"
 	"strings"
@@ -10,40 +9,52 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// The API refuses some changes until the caller accepts a risk. The form then returns with a check box for that risk.
+// The API refuses a change until the caller accepts the kinds of its cautions. The form then returns with a check box for each kind.
 
-// widenField is the check box with which the user agrees that a change widens access.
-const widenField = "widen"
-
-// accepted returns the problems, other than wider access, whose boxes the user has checked.
-func accepted(form url.Values) (codes []api.Code) {
-	for _, code := range []api.Code{api.CodeEngineUnreachable, api.CodeExceedsLicense} {
-		if form.Get(string(code)) != "" {
-			codes = append(codes, code)
-		}
-	}
-	return codes
-}
-
+// The check boxes of these kinds stand for --widen and --abandon-files. Any other box has the name of its kind.
 const (
-	// abandonField is the check box that stands for --abandon-files.
+	widenField   = "widen"
 	abandonField = "abandon_files"
-	// codeNeedsTags is the console's own problem for a change of tags that draws warnings.
-	codeNeedsTags api.Code = "needs_tags"
-	// codeLeavesFiles is the console's own problem for a deployment that starts without the files that the app has saved.
-	codeLeavesFiles api.Code = "leaves_files"
 )
 
-func (v *request) abandonBox(form url.Values) field {
-	return field{Name: abandonField, Kind: "check", Label: v.T("Give up the files that no other node has"), Value: form.Get(abandonField)}
+// consentBox is the check box with which the user accepts a kind of caution.
+type consentBox struct {
+	kind        api.Code
+	name, label string
 }
 
-// filesConsent returns the option that passes on abandonField.
-func filesConsent(form url.Values) api.Option {
-	if form.Get(abandonField) == "" {
-		return api.OnlyCopies("")
+func (v *request) consentBoxes() []consentBox {
+	box := func(kind api.Code, label string) consentBox { return consentBox{kind, string(kind), label} }
+	return []consentBox{
+		box(api.CodeEngineUnreachable, v.T("Save although no node can reach the engine")),
+		box(api.CodeExceedsLicense, v.T("Save although some nodes will go on standby")),
+		{api.CodeWidensAccess, widenField, v.T("Make this change although it widens access")},
+		box(api.CodeNeedsConsent, v.T("Make this change anyway")),
+		box(api.CodeEndsPages, v.T("Make this change although it ends open pages")),
+		{api.CodeFilesStranded, abandonField, v.T("Give up the files that no other node has")},
+		box(api.CodeDiscardsOutput, v.T("Give up the output that the script has collected")),
+		box(api.CodeDetachesData, v.T("Continue without the data that the app has saved")),
 	}
-	return api.OnlyCopies(api.FilesAbandon)
+}
+
+// accepted returns the kinds whose boxes the user has checked.
+func (v *request) accepted(form url.Values) (kinds api.Consent) {
+	for _, box := range v.consentBoxes() {
+		if form.Get(box.name) != "" {
+			kinds = append(kinds, box.kind)
+		}
+	}
+	return kinds
+}
+
+// boxesFor returns the boxes for some kinds, and those that the user has checked before.
+func (v *request) boxesFor(form url.Values, kinds ...api.Code) (out []field) {
+	for _, box := range v.consentBoxes() {
+		if slices.Contains(kinds, box.kind) || form.Get(box.name) != "" {
+			out = append(out, field{Name: box.name, Kind: "check", Label: box.label, Value: form.Get(box.name)})
+		}
+	}
+	return out
 }
 
 // sparingPages adds the option with which the API refuses a change that ends open pages, unless the user has agreed to that. Forms whose
@@ -55,50 +66,27 @@ func sparingPages(form url.Values, options ...api.Option) []api.Option {
 	return append(options, api.WithEndings())
 }
 
-// askConsent adds the box for the problem with which a change was refused. It keeps the boxes that the user has checked before,
-// because the API reports one problem at a time.
+// askConsent shows the cautions for which a change was refused, with their boxes.
 func (v *request) askConsent(q *dialog, form url.Values) {
-	// A problem of wider access has the change's questions too, so that the form returns only once.
-	hasQuestion := false
-	for _, c := range *cmp.Or(q.Problem.Cautions, &[]api.Caution{}) {
-		hasQuestion = hasQuestion || c.Ask != ""
+	var kinds []api.Code
+	for _, c := range api.CautionsOf(q.Problem) {
+		if c.Kind == api.CodeFilesPending { // The user can wait and submit the form again, or give up these files too.
+			c.Kind = api.CodeFilesStranded
+		}
+		kinds = append(kinds, c.Kind)
 		v.noteCaution(c)
 	}
+	q.Consents = v.boxesFor(form, kinds...)
+	q.Danger = q.Danger || len(kinds) > 0
 
-	for _, c := range []struct {
-		code        api.Code
-		name, label string
-	}{
-		{api.CodeEngineUnreachable, string(api.CodeEngineUnreachable), v.T("Save although no node can reach the engine")},
-		{api.CodeExceedsLicense, string(api.CodeExceedsLicense), v.T("Save although some nodes will go on standby")},
-		{api.CodeWidensAccess, widenField, v.T("Make this change although it widens access")},
-		{codeNeedsTags, string(codeNeedsTags), v.T("Change the tags anyway")},
-		{codeLeavesFiles, string(codeLeavesFiles), v.T("Deploy without these files")},
-		{api.CodeNeedsConsent, string(api.CodeNeedsConsent), v.T("Make this change anyway")},
-		{api.CodeEndsPages, string(api.CodeEndsPages), v.T("Make this change although it ends open pages")},
-	} {
-		if q.Problem.Code == c.code || hasQuestion && c.code == api.CodeNeedsConsent {
-			q.Danger, q.Problem.Next = true, ""
-		} else if form.Get(c.name) == "" {
-			continue
-		}
-		q.Consents = append(q.Consents, field{Name: c.name, Kind: "check", Label: c.label, Value: form.Get(c.name)})
-	}
-
-	// The advice stays, because it says how to keep the files.
-	isAboutFiles := q.Problem.Code == api.CodeFilesPending || q.Problem.Code == api.CodeFilesStranded
-	if isAboutFiles || form.Get(abandonField) != "" {
-		q.Danger = true
-		q.Consents = append(q.Consents, v.abandonBox(form))
+	// A box replaces the advice about headers. That about files stays, because it says how to keep them.
+	if len(kinds) > 0 && q.Problem.Code != api.CodeFilesPending && q.Problem.Code != api.CodeFilesStranded {
+		q.Problem.Next = ""
 	}
 
 	for i, f := range q.Fields {
-		if f.Reselect && hasQuestion {
-			q.Problem.Next = v.T("To continue, select the files again.")
-		}
-
-		mayKeep := !f.Reselect && utf8.ValidString(form.Get(f.Name)) // A hidden field would corrupt UTF-16.
-		if f.Kind == "file" && mayKeep && len(q.Consents) > 0 {      // keep the upload, or the user would have to select the file again
+		mayKeep := !f.Reselect && !f.Many && utf8.ValidString(form.Get(f.Name)) // A hidden field would corrupt UTF-16.
+		if f.Kind == "file" && mayKeep && len(q.Consents) > 0 {                 // keep the upload, or the user would have to select the file again
 			q.Fields[i] = field{Name: f.Name, Kind: "hidden", Value: form.Get(f.Name)}
 		}
 	}

@@ -52,6 +52,7 @@ type field struct {
 	Reselect           bool   // the file is secret or binary, so no page may keep it for a second submission
 	Rows               int    // height of a text area; 0 means 6
 	Invalid            string // validation error
+	Again              bool   // the user has filled it in, but the page cannot keep that; see againField
 	Contested          bool   // the user edited Value while another user saved a different one
 
 	stored *string // the saved value, if Value has been replaced; see propose
@@ -123,8 +124,11 @@ func (c *console) serveChange(ch change, role string) http.HandlerFunc {
 			})
 			return
 		}
-		v.calls.key, v.calls.widen = form.Get("key"), form.Get(widenField) != ""
-		v.calls.consents = form.Get(string(api.CodeNeedsConsent)) != ""
+		if name := missingAgain(form); name != "" {
+			v.showDialogError(w, ch, form, &fieldError{name, v.T("This field is required.")})
+			return
+		}
+		v.calls.key, v.consent = form.Get("key"), v.accepted(form)
 		next, err := ch.apply(v, form)
 		v.calls.key = ""
 		if err == nil {
@@ -240,7 +244,7 @@ func (q *dialog) Opened(fold int) bool {
 		if f.Kind == "end" {
 			break
 		}
-		if f.Value != "" || f.Invalid != "" {
+		if f.Value != "" || f.Invalid != "" || f.Again {
 			return true
 		}
 	}
@@ -377,6 +381,12 @@ func (q *dialog) refill(form url.Values) {
 		switch {
 		case f.Kind == "hidden" && f.Name != "etag":
 			f.Value = sent
+		case f.isLost(form):
+			f.Again, f.Required = true, true
+			if f.Kind != "file" { // Its help says what an empty field means.
+				f.Help = ""
+			}
+			f.propose("")
 		case f.typed() && (!changed || f.fingerprint(sent) != before):
 			now := f.fingerprint(f.Stored())
 			f.Contested = changed && now != before && now != f.fingerprint(sent)

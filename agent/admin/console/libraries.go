@@ -184,7 +184,7 @@ func putLibrary(v *request, form url.Values) (*pageModel, error) {
 			spec.Quota = was.Quota
 		}
 	}
-	_, err := v.api.PutLibrary(v.ctx(), name, spec, only, filesConsent(form))
+	_, err := v.api.PutLibrary(v.ctx(), name, spec, only)
 	return redirectTo(at("libraries")), err
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -179,16 +178,8 @@ func editNode(v *request, form url.Values) (*pageModel, error) {
 	}
 	tags, public := words(form.Get("tags")), form.Get("public")
 
-	// The dialog cannot show these beforehand, because they depend on the tags that are entered.
-	if form.Get(string(codeNeedsTags)) == "" {
-		losses, _ := v.api.PreviewRemoval(v.ctx(), name, api.RemovalSpec{Tags: &tags}) // The change itself reports any error.
-		if len(losses.Warnings) > 0 {
-			return nil, &api.Problem{Status: http.StatusConflict, Code: codeNeedsTags, Detail: strings.Join(losses.Warnings, "; ")}
-		}
-	}
-
 	update := api.NodeUpdate{Weight: &weight, Priority: &priority, Tags: &tags, PublicName: &public}
-	_, err = v.api.UpdateNode(v.ctx(), name, update, sparingPages(form, api.IfMatch(form.Get("etag")), filesConsent(form))...)
+	_, err = v.api.UpdateNode(v.ctx(), name, update, sparingPages(form, api.IfMatch(form.Get("etag")))...)
 	return redirectTo(at("nodes", name)), err
 }
 
@@ -258,7 +249,7 @@ func removeNodeDialog(v *request) (*dialog, error) {
 }
 
 func removeNode(v *request, form url.Values) (*pageModel, error) {
-	return redirectTo(at("nodes")), v.api.RemoveNode(v.ctx(), v.r.PathValue("node"), form.Get("force") != "", filesConsent(form))
+	return redirectTo(at("nodes")), v.api.RemoveNode(v.ctx(), v.r.PathValue("node"), form.Get("force") != "")
 }
 
 // EngineBadge returns an engine's status badge. Health problems take precedence over the administrative state.

@@ -46,7 +46,7 @@ func receiverDialog(v *request) (q *dialog, err error) {
 		Command: command("usher", "warning", "receiver", "add", "NAME", "--url", "URL"),
 		Fields:  []field{{Name: "name", Label: v.T("Name"), Required: true}},
 	}
-	address := field{Name: "address", Label: v.T("Webhook URL or e-mail address"), Required: true}
+	address := field{Name: addressField, Label: v.T("Webhook URL or e-mail address"), Required: true}
 	var r api.Receiver
 	if name := v.r.PathValue("receiver"); name != "" {
 		if r, err = v.api.Receiver(v.ctx(), name); err != nil {
@@ -83,7 +83,7 @@ func putReceiver(v *request, form url.Values) (_ *pageModel, err error) {
 	} else if was, err = v.api.Receiver(v.ctx(), name); err != nil {
 		return nil, err
 	}
-	_, err = v.api.PutReceiver(v.ctx(), name, api.ReceiverChange{Address: form.Get("address"), ReceiverSpec: api.ReceiverSpec{
+	_, err = v.api.PutReceiver(v.ctx(), name, api.ReceiverChange{Address: form.Get(addressField), ReceiverSpec: api.ReceiverSpec{
 		Format: form.Get("format"), Severity: form.Get("severity"), Codes: lines(form.Get("codes")), Objects: lines(form.Get("objects")),
 		CA: edited(was.CA, form.Get("ca")),
 	}}, condition)

@@ -31,7 +31,8 @@ type request struct {
 	Cluster api.Status    // empty for callers with a scoped token
 	Alarms  []api.Warning // neither acknowledged nor silenced; empty for callers with a scoped token
 
-	cautions []string // what the API has said about this request's changes and previews
+	cautions []string    // what the API has said about this request's changes and previews
+	consent  api.Consent // the kinds of cautions that the user has accepted
 
 	Live   bool               // whether the page updates live
 	nodes  map[peer.ID]string // cache of node names
@@ -78,7 +79,7 @@ func (v *request) loadStatus() error {
 	return nil
 }
 
-func (v *request) ctx() context.Context { return v.r.Context() }
+func (v *request) ctx() context.Context { return api.WithConsent(v.r.Context(), v.consent) }
 
 // Scoped reports whether the caller has a scoped token and can therefore see only part of the cluster.
 func (v *request) Scoped() bool { return len(v.Me.Documents)+len(v.Me.Tags)+len(v.Me.Tasks) > 0 }
@@ -212,8 +213,6 @@ type apiTransport struct {
 	gathered  bool       // whether a call waited for responses from other nodes
 	kept      cachedList // the last cached list that the page read, if any; its expiry paces live updates
 	key       string     // idempotency key for the next change
-	widen     bool       // the user has agreed that this change widens access
-	consents  bool       // the user has agreed to the API's questions about this change
 }
 
 // cachedList identifies a list that the API collects from all nodes and caches. The first request after the cache expires triggers a
@@ -265,13 +264,6 @@ func (c *apiTransport) serve(r *http.Request) *responseRecorder {
 		}
 	} else {
 		in.Header.Set("Content-Type", "application/json")
-		in.Header.Set(api.HeaderWiden, api.WidenNever)
-		if c.widen {
-			in.Header.Set(api.HeaderWiden, api.WidenAllow)
-		}
-		if !c.consents {
-			in.Header.Set(api.HeaderAsk, "true")
-		}
 		in.Header["Accept-Language"] = c.browser.Header["Accept-Language"]
 		if c.key != "" {
 			in.Header.Set("Idempotency-Key", c.key)

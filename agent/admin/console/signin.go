@@ -60,7 +60,7 @@ func (v *request) keepForm(w http.ResponseWriter) {
 	if !intact {
 		form = nil
 	}
-	v.write(w, http.StatusForbidden, "kept-form", &keptFormPage{v, v.r.URL.EscapedPath(), form})
+	v.write(w, http.StatusForbidden, "kept-form", &keptFormPage{v, v.r.URL.EscapedPath(), v.withoutSecrets(form)})
 }
 
 func (c *console) signIn(w http.ResponseWriter, r *http.Request) {

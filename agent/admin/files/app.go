@@ -2,7 +2,6 @@ package files
 
 import (
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -61,19 +60,6 @@ func appFolderIn(v fsm.View, name string) appFolder {
 	return f
 }
 
-// AppNames returns the sorted names of the apps.
-func AppNames(v fsm.View) []string {
-	found := map[string]bool{}
-	if l := v.Library(api.AppsLibrary); l != nil {
-		for row := range v.FilesBelow(l.ID(), "", "") {
-			if name, _, below := strings.Cut(row.Path, "/"); below && !found[name] && isPresent(row) {
-				found[name] = true
-			}
-		}
-	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(found)), func(name string) bool { return apps.CheckName(name) != nil })
-}
-
 func isPresent(row *fsm.File) bool {
 	_, there := row.Present()
 	return there
@@ -120,9 +106,17 @@ func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
 		return nil, err
 	}
 
-	c.Caution(h.replacementCautions(c, f, want)...)
+	c.Caution(slices.Concat(h.replacementCautions(c, f, want), h.savedFileCautions(c, f, want))...)
 	want = slices.Concat(want, history, h.readOnlyMark(c, f, want))
-	return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, want, report) }, c.AskFirst()
+	return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, want, report) }, h.requireConsent(c, f, want)
+}
+
+// requireConsent asks everything about replacing an app's code at once, before the app is stopped.
+func (h *handlers) requireConsent(c *rest.Call, f appFolder, want []fsm.FileChange) error {
+	if err := h.checkHistories(c, f.changesTo(want)); err != nil {
+		return err
+	}
+	return c.RequireConsent()
 }
 
 // readOnlyMark returns the change that adds apps.ReadOnlyFile to the files of a deployment, if they need it. An engine that ignores the

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/projection"
@@ -13,7 +14,7 @@ import (
 
 // grantsOfApp returns the names of the document grants that are for exactly one app, in the applications that serve apps.
 func grantsOfApp(v fsm.View, app string) (out []string) {
-	others := slices.DeleteFunc(AppNames(v), func(name string) bool { return name == app })
+	others := slices.DeleteFunc(safeguard.AppNames(v), func(name string) bool { return name == app })
 	hasEngine := slices.Contains(grant.Engines(v), fsm.AppsEngine)
 	for _, a := range v.DefaultAndApplications() {
 		ownsEngine := hasEngine && fsm.OwnerOf(v.Owners(), fsm.AppsEngine) == a

@@ -37,9 +37,14 @@ func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 
 	// An earlier version's data: false predates the data, so it is no consent.
 	if keeps, _ := h.declaredData(c, f.name, code); err == nil && !in.Detach && !keeps && h.hasData(c, f) {
-		err = rest.NewProblem(http.StatusConflict, api.CodeDetachesData,
-			"the earlier version lacks data: true, so app "+f.name+" would no longer see what it has saved",
-			"deploy those files with that line, or confirm with usher app rollback --yes")
+		c.Caution(api.Caution{
+			Kind: api.CodeDetachesData, Ask: api.AskAlways, Next: "deploy those files with that line, or confirm with usher app rollback --yes",
+			Text: "the earlier version lacks data: true, so app " + f.name + " would no longer see what it has saved; " +
+				"that stays in its data folder, and returns with the line",
+		})
+	}
+	if err == nil {
+		err = h.requireConsent(c, f, code)
 	}
 	if err != nil || !in.Data {
 		return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, code, report) }, err

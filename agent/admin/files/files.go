@@ -13,7 +13,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/library"
@@ -36,6 +35,8 @@ type Deps struct {
 	RefreshEngine func(*rest.Call) string
 	// EnginesKnowReadOnly reports whether all running engines for apps can make an app's folder read-only.
 	EnginesKnowReadOnly func(*rest.Call) bool
+	// SavedFolders returns the folders, each after its node's name, in which a deployment of an app has saved files beside its code.
+	SavedFolders func(c *rest.Call, app string, revision uint64) []string
 }
 
 type handlers struct {
@@ -346,10 +347,6 @@ func LibraryCommand(name string, in api.LibrarySpec, only fsm.Match) fsm.Command
 
 func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
 	name := c.Request.PathValue("name")
-	if c.Caller.Scope == nil { // The warning names a task.
-		c.Caution(safeguard.MakeWritable(c.Locale(), c.Backend().View(), name, in.Mode)...)
-	}
-
 	cmd := LibraryCommand(name, in, c.Condition.Match)
 	if _, err := c.Propose(cmd); err != nil {
 		return api.Library{}, err
@@ -361,57 +358,8 @@ func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
 	return libraryOf(c.View, row, aliveNodes(c)), nil
 }
 
-// CheckUnused returns a problem if a library cannot be removed because it is in use.
-func CheckUnused(v fsm.View, name string) error {
-	if name == fsm.LogLibrary && v.ArchivedLogs() != nil && fsm.LogArchive.In(v) {
-		return rest.NewProblem(http.StatusConflict, api.CodeConflict,
-			"cannot remove library "+name+": nodes archive their logs in it", "first run usher setting unset log.archive")
-	}
-
-	// The engines would keep serving the apps from their folders, although no command lists them any more.
-	if name == api.AppsLibrary {
-		if names := AppNames(v); len(names) > 0 {
-			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
-				"cannot remove library "+name+": it holds these apps: "+excerpt.List(names, 5, ", "), "first remove each with usher app remove")
-		}
-	}
-
-	// The apps would go on saving to one disk each.
-	hasNoData := func(app string) bool {
-		data := folderIn(v, name, app)
-		return !slices.ContainsFunc(data.rows, isPresent) || !library.HasOneWriter(v, data.library.ID(), app)
-	}
-	if names := slices.DeleteFunc(AppNames(v), hasNoData); len(names) > 0 {
-		return rest.NewProblem(http.StatusConflict, api.CodeConflict,
-			"cannot remove library "+name+": it holds the data of these apps: "+excerpt.List(names, 5, ", "),
-			"first remove each with usher app remove")
-	}
-
-	for _, t := range v.Tasks() {
-		files := v.TaskFiles(t.Name)
-		if v.Library(name) != nil && files != nil &&
-			slices.ContainsFunc(files.Writes, func(w string) bool { return strings.HasPrefix(w, name+"/") }) {
-			next := "remove the task first, or change its --writes"
-			if files.App != "" {
-				next = "remove app " + files.App + " first"
-			}
-			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
-				fmt.Sprintf("cannot remove library %s: task %s writes to it", name, t.Name), next)
-		}
-	}
-	return nil
-}
-
 func removeLibrary(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
-	v, err := c.Read()
-	if err != nil {
-		return api.Nothing{}, err
-	}
-	name := c.Request.PathValue("name")
-	if err := CheckUnused(v, name); err != nil {
-		return api.Nothing{}, err
-	}
-	_, err = c.Propose(&fsm.RemoveLibrary{Name: name, If: c.Condition.Match})
+	_, err := c.Propose(&fsm.RemoveLibrary{Name: c.Request.PathValue("name"), If: c.Condition.Match})
 	return api.Nothing{}, err
 }
 

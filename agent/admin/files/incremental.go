@@ -1,7 +1,6 @@
 package files
 
 import (
-	"net/http"
 	"slices"
 	"strings"
 
@@ -19,8 +18,8 @@ func withDiscard(r *rest.Route) {
 
 // checkHistories refuses changes in the library of apps that end an incremental script or delete its output, unless the caller consents.
 func (h *handlers) checkHistories(c *rest.Call, changes []fsm.FileChange) error {
-	if consents, err := c.BoolParam(api.ParamDiscardOutput); consents || err != nil {
-		return err
+	if c.Accepts(api.CodeDiscardsOutput) {
+		return nil
 	}
 
 	v := c.Backend().View()
@@ -50,20 +49,22 @@ func (h *handlers) checkHistories(c *rest.Call, changes []fsm.FileChange) error 
 			return err
 		}
 		if !stays {
-			return discardsOutput(app, losesOutput)
+			c.Caution(discardsOutput(app, losesOutput))
+			return c.RequireConsent()
 		}
 	}
 	return nil
 }
 
-func discardsOutput(app string, isOutput bool) *api.Problem {
+func discardsOutput(app string, isOutput bool) api.Caution {
 	cause := "the new " + appSettings + " lacks refresh.incremental"
 	if isOutput {
 		cause = "this deletes or replaces " + fsm.OutputFile
 	}
-	return rest.NewProblem(http.StatusConflict, api.CodeDiscardsOutput,
-		cause+", so app "+app+" would lose the output that its script has collected",
-		"nothing was changed; if you want this, confirm it in a current usher command, or add ?"+api.ParamDiscardOutput+" to the request")
+	return api.Caution{
+		Kind: api.CodeDiscardsOutput, Ask: api.AskAlways, Text: cause + ", so app " + app + " would lose the output that its script has collected",
+		Next: "nothing was changed; if you want this, confirm it in a current usher command, or add ?" + api.ParamDiscardOutput + " to the request",
+	}
 }
 
 // isIncremental reports whether some files of an app include settings with refresh.incremental.

@@ -48,3 +48,14 @@ func (h *handlers) readAppFile(c *rest.Call, path string, files []fsm.FileChange
 	defer file.Close()
 	return io.ReadAll(io.LimitReader(file, 4<<20))
 }
+
+// savedFileCautions returns the cautions about the files that an app has saved beside its code, unless want declares them disposable.
+func (h *handlers) savedFileCautions(c *rest.Call, f appFolder, want []fsm.FileChange) []api.Caution {
+	keeps, says := h.declaredData(c, f.name, want)
+	if says && !keeps || !slices.ContainsFunc(f.rows, isPresent) {
+		return nil
+	}
+
+	defer c.RestartTimeout() // Nodes that do not respond must not use up the time for the change.
+	return safeguard.SavedFiles(c.Locale(), f.name, keeps, h.SavedFolders(c, f.name, f.newest))
+}

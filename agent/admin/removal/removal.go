@@ -66,6 +66,7 @@ type change struct {
 // Check returns what the cluster in the state v would lose by some commands. It returns nothing for commands that the state machine will
 // reject, so that the caller gets that error.
 func (k Checker) Check(c *rest.Call, v fsm.View, commands []fsm.Command) api.Removal {
+	defer c.RestartTimeout() // Nodes that do not respond must not use up the time for the change.
 	out := api.Removal{Files: []api.SoleFiles{}, Warnings: []string{}}
 	ch := change{State: k.Overview.State(v), after: v}
 

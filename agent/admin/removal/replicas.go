@@ -91,7 +91,7 @@ func (k Checker) soleOf(ctx context.Context, c *rest.Call, ch change, r replica)
 	sole := library.SoleByState(ch.View, q.Library, q.Keepers)
 	_, hasResponded := errors.AsType[*api.Problem](err)
 	isSilent := !hasResponded && r.node.ID != c.Self() && !ch.isDown(r.node)
-	wasWaiting := c.Request.Header.Get(api.HeaderFiles) == api.FilesKeep
+	wasWaiting := !c.Accepts(rest.FilesOfDownNode)
 	sole.Unknown = r.library.Mode == fsm.ModeFolder && (isSilent || wasWaiting)
 	return sole
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
@@ -40,7 +41,6 @@ type Call struct {
 	values            url.Values // the parsed query, cached on first use
 	indexDone         bool       // the request has already waited for ?index, which it does only once
 	seenStatus        uint64     // the status digest that the caller knows, if its waits end when that changes; otherwise 0
-	announced         bool       // see announce
 	holdsResponseSlot bool       // the request counts toward MaxResponding
 
 	View      fsm.View // the state that the response is based on, once it has been read
@@ -48,7 +48,10 @@ type Call struct {
 	Stale     bool          // no quorum has confirmed View
 	Age       time.Duration // maximum age of the response's data
 	Condition Precondition
-	cautions  []api.Caution // see Caution
+
+	consent    api.Consent       // the kinds of cautions that the caller accepts
+	verdict    safeguard.Verdict // see Caution
+	hasConsent bool              // RequireConsent has succeeded
 
 	// AccessChanges holds the summaries of the request's command that its handler has computed, by application. One can take seconds, so
 	// the prediction of endings reuses them.

@@ -136,7 +136,7 @@ func (d *describer) parameters(r Route) []object {
 		shared(api.HeaderIdempotency, "header", "a repeated request with the same key gets the result of the first")
 		shared(api.HeaderAsk, "header", "refuse the change if one of its cautions is a question")
 	}
-	if slices.Contains(accessKinds, r.Kind) {
+	if slices.Contains(wideningKinds, r.Kind) {
 		shared(api.HeaderWiden, "header",
 			"allow: make a change that widens access as a side effect; never: refuse every change that widens access")
 	}

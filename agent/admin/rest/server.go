@@ -57,7 +57,8 @@ type Config struct {
 	Metrics      http.Handler
 	Console      func(api http.Handler) http.Handler
 	Endings      func(*Call, fsm.View, []fsm.Command) api.Endings // predicts what commands end; may be nil
-	Removal      func(*Call, fsm.View, []fsm.Command) api.Removal // predicts what commands take out of the cluster; may be nil
+	Checks       []Check                                          // the rules that Call.Judge applies after those of package safeguard
+	Documents    func(*Call, fsm.View) []string                   // returns the keys of all documents
 	StatusDigest func() uint64                                    // changes with the status of a node or of the quorum, but not with loads
 	TLSPort      int
 	Opened       <-chan struct{} // see admin.Config
@@ -275,7 +276,7 @@ func (c *Call) admit() error {
 	if err := c.checkStartLevel(); err != nil {
 		return err
 	}
-	return c.checkCondition()
+	return cmp.Or(c.readConsent(), c.checkCondition())
 }
 
 // checkStartLevel refuses changes while the cluster is below fsm.StartLevel, because other nodes may not understand them.

@@ -1,13 +1,10 @@
 package rest
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"maps"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -15,7 +12,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
@@ -188,35 +184,42 @@ func (c *Call) Propose(cmd fsm.Command) (fsm.Result, error) { return c.ProposeWi
 // ProposeWidening is like Propose, for a handler that knows further ways in which its command widens access.
 func (c *Call) ProposeWidening(cmd fsm.Command, widens []api.Widening) (fsm.Result, error) {
 	p, err := c.Proposal(cmd)
-	if err == nil {
-		err = c.GuardFiles(cmd)
-	}
-	if err == nil {
-		err = c.guardAccess(cmd, widens)
-	}
-	if err == nil {
-		err = c.announce(cmd)
-	}
 	if err != nil {
 		return fsm.Result{}, err
 	}
-	r, err := c.s.cfg.Backend.Apply(c.ContextWithCredential(), p)
-	return c.AwaitApplied(r, err)
+	closing, err := c.judgeCommand(cmd)
+	if err != nil {
+		return fsm.Result{}, err
+	}
+
+	// A refusal promises that nothing was changed, so only wider access stops a request after its first change.
+	c.verdict.Widenings = append(c.verdict.Widenings, widens...)
+	if !c.hasConsent || len(c.openWidenings()) > 0 {
+		if err := c.RequireConsent(cmd); err != nil {
+			return fsm.Result{}, err
+		}
+	}
+
+	// Close the engines first, so that they are never exposed. Closing has no effect while the application still owns those engines.
+	if closing != nil {
+		first := fsm.Proposal{Known: p.Known &^ fsm.WithKey, Actor: p.Actor, Command: closing}
+		if _, err := c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), first)); err != nil {
+			return fsm.Result{}, err
+		}
+	}
+	return c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), p))
 }
 
-// ProposeTransaction applies commands atomically, unless the configuration has changed since the state v. widens lists the ways in
-// which the commands widen access. All of these need the caller's explicit consent, because they are easy to overlook in a large
-// change.
-func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, widens []api.Widening) error {
-	if refusal := refuseWidening(widens, nil, cmp.Or(c.Request.Header.Get(api.HeaderWiden), api.WidenNever)); refusal != nil {
-		return refusal
-	}
-	if err := c.GuardFiles(commands...); err != nil {
+// ProposeTransaction applies commands atomically, unless the configuration has changed since the state v, or the caller does not accept
+// the verdict that Judge has given on them. The response does not get its cautions.
+func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, verdict safeguard.Verdict) error {
+	c.verdict = verdict
+	err := c.RequireConsent(commands...)
+	c.verdict = safeguard.Verdict{}
+	if err != nil {
 		return err
 	}
-	if err := c.announce(commands...); err != nil {
-		return err
-	}
+
 	stages, commit, err := fsm.NewTransaction(v.ConfigurationVersion(), commands)
 	if err != nil {
 		return err
@@ -278,112 +281,4 @@ func LastLicenseChange(v fsm.View) (fsm.Match, fsm.Meta) {
 		return fsm.Match(last.Modified), last
 	}
 	return fsm.Absent, fsm.Meta{}
-}
-
-// accessKinds lists the commands that guardAccess or ProposeTransaction checks. The OpenAPI document uses it.
-var accessKinds = []fsm.Kind{
-	fsm.KindSetSetting, fsm.KindUnsetSetting, fsm.KindImportSettings, fsm.KindPutApplication, fsm.KindRemoveApplication,
-	fsm.KindPutGrant, fsm.KindRemoveGrant, fsm.KindPutRule, fsm.KindRemoveRule, fsm.KindRemoveUser, fsm.KindCommitTransaction,
-}
-
-// accessChange returns the settings and the application that a command names. ok is false if it needs no trial.
-func accessChange(cmd fsm.Command) (settings []string, application string, ok bool) {
-	switch cmd := cmd.(type) {
-	case *fsm.SetSetting:
-		return []string{cmd.Key}, "", safeguard.Compares(cmd.Key)
-	case *fsm.UnsetSetting:
-		return []string{cmd.Key}, "", safeguard.Compares(cmd.Key)
-	case *fsm.ImportSettings:
-		return keysOfPairs(cmd.Pairs), "", cmd.Reset || slices.ContainsFunc(keysOfPairs(cmd.Pairs), safeguard.Compares)
-	case *fsm.PutApplication:
-		return keysOfPairs(cmd.Application.Settings), cmd.Application.Name, true
-	case *fsm.RemoveApplication:
-		return nil, cmd.Name, true
-	case *fsm.PutGrant, *fsm.RemoveGrant, *fsm.PutRule, *fsm.RemoveRule, *fsm.RemoveUser:
-		return nil, "", true
-	}
-	return nil, "", false
-}
-
-func keysOfPairs(pairs []fsm.Pair) []string { return slices.Collect(maps.Keys(MapOf(pairs))) }
-
-// guardAccess tries a command before it is proposed. It notes the cautions, closes the protected engines that an application is about to
-// lose, and returns a problem if the command would still widen access without the caller's consent: see api.HeaderWiden.
-func (c *Call) guardAccess(cmd fsm.Command, widens []api.Widening) error {
-	named, application, ok := accessChange(cmd)
-	if !ok {
-		return nil
-	}
-	consent := c.Request.Header.Get(api.HeaderWiden)
-	if consent != "" && consent != api.WidenAllow && consent != api.WidenNever {
-		return Malformed(api.HeaderWiden+" is malformed", "use "+api.WidenAllow+" or "+api.WidenNever)
-	}
-	before, err := c.Read()
-	if err != nil {
-		return err
-	}
-	after, rejection := before.Preview(cmd)
-	if rejection != nil {
-		return nil //nolint:nilerr // the state machine will reject and audit it, or return the result of a repeated request
-	}
-	if put, ok := cmd.(*fsm.PutApplication); ok && put.If != 0 && put.If != fsm.Absent {
-		// The caller has read this version of the application, so it omits stored settings on purpose. They count as named, and
-		// removing them is not a side effect.
-		named = append(named, keysOfPairs(before.Application(application).Settings)...)
-	}
-	var closing fsm.Command
-	if patterns := grant.PatternsToClose(before, after, application); len(patterns) > 0 {
-		patterns = append(patterns, fsm.EngineClosed.In(before)...)
-		slices.Sort(patterns)
-		set := &fsm.SetSetting{Key: fsm.SettingClosed, Value: strings.Join(slices.Compact(patterns), ","), If: fsm.Absent}
-		if row := before.SettingRow(fsm.SettingClosed); row != nil {
-			set.If = fsm.Match(row.Modified)
-		}
-		// If the setting cannot hold these patterns, the caller must consent to the wider access instead.
-		if closed, err := before.Preview(set, cmd); err == nil {
-			after, closing = closed, set
-		}
-	}
-
-	trial := c.Trial(before, after)
-	c.Caution(trial.Cautions()...)
-	if refusal := refuseWidening(append(trial.Widenings(), widens...), named, consent); refusal != nil && !c.isPreview() {
-		return c.withCautions(refusal, cmd)
-	}
-	if err := c.announce(cmd); err != nil || closing == nil {
-		return err
-	}
-
-	// Close the engines first, so that they are never exposed. Closing has no effect while the application still owns those engines.
-	_, err = c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), fsm.Proposal{
-		Known: before.Revision(), Actor: c.Caller.Actor(c.Self()), Command: closing,
-	}))
-	return err
-}
-
-// refuseWidening returns a problem that lists the ways in which a change widens access, or nil if there are none or the caller has
-// consented to all of them. named holds the settings that the request names, and consent is the value of api.HeaderWiden.
-func refuseWidening(all []api.Widening, named []string, consent string) *api.Problem {
-	const limit = 20 // maximum number of widenings in the error, because clients limit the size of an error response
-	var sideEffects, purposes []api.Widening
-	for _, w := range all {
-		if w.Named = w.Named || slices.Contains(named, w.Setting); w.Named {
-			purposes = append(purposes, w)
-		} else {
-			sideEffects = append(sideEffects, w)
-		}
-	}
-	// Without api.HeaderWiden, a request may widen access through the settings that it names, but not as a side effect.
-	if len(all) == 0 || consent == api.WidenAllow || consent == "" && len(sideEffects) == 0 {
-		return nil
-	}
-	shown := slices.Concat(sideEffects, purposes)[:min(len(all), limit)]
-	texts := make([]string, len(shown))
-	for i, w := range shown {
-		texts[i] = w.Text
-	}
-	p := NewProblem(http.StatusConflict, api.CodeWidensAccess, "this change widens access: "+strings.Join(texts, "; "),
-		"nothing was changed; if you want this, repeat the request with the header "+api.HeaderWiden+": "+api.WidenAllow)
-	p.Widens = &shown
-	return p
 }

@@ -15,36 +15,6 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func (t Trial) endOfHTTPS(old, kept *fsm.Application) []api.Caution {
-	ends := t.Before.HTTPS(old) && !t.After.HTTPS(kept)
-	if !ends || fsm.UserSource.In(t.After.For(kept)) != fsm.SourceSignIn {
-		return nil
-	}
-	return lockout(t.T("signing in requires HTTPS, so this locks out the users of application %s unless something else serves it", old.Name))
-}
-
-// newRoots names the hosts for which HTTPS begins, and for which the cluster will create a private CA whose root no one has yet.
-func (t Trial) newRoots(old, kept *fsm.Application) []api.Caution {
-	if !t.After.HTTPS(kept) || fsm.ACMEDirectory.In(t.After) != "" {
-		return nil
-	}
-
-	hosts := slices.DeleteFunc(kept.HostNames(), func(host string) bool {
-		hadHTTPS := t.Before.HTTPS(old) && slices.Contains(old.HostNames(), host)
-		return hadHTTPS || !doorcerts.IsPrivateName(host) || t.isCertified(host)
-	})
-	if len(hosts) == 0 {
-		return nil
-	}
-	return question(t.T("browsers will refuse %s until they have the root of a new private CA, which usher cluster ca --doors prints",
-		strings.Join(hosts, ", ")))
-}
-
-// isCertified reports whether a certificate or a private CA covers a host already.
-func (t Trial) isCertified(host string) bool {
-	return doorcerts.RootFor(t.Before, host) != nil || t.Before.HasCertificate(host, fsm.StampOf(t.Now))
-}
-
 // removal says what an application's removal deletes and leaves behind.
 func (t Trial) removal(application string) (out []api.Caution) {
 	var grants []string
@@ -52,14 +22,14 @@ func (t Trial) removal(application string) (out []api.Caution) {
 		grants = append(grants, g.Name)
 	}
 	if len(grants) > 0 {
-		out = warning(t.T("this deletes the grants of application %s, so a new application of that name does not have them: %s",
+		out = Warning(t.T("this deletes the grants of application %s, so a new application of that name does not have them: %s",
 			application, excerpt.List(grants, 10, ", ")))
 	}
 
 	for _, e := range t.Entries() {
 		name, isOwn := strings.CutPrefix(e.Document, application+":")
 		if isOwn && name != "" && !e.Hidden {
-			return append(out, warning(t.T("users of the default application may see the catalog entries of application %s, such as %s; "+
+			return append(out, Warning(t.T("users of the default application may see the catalog entries of application %s, such as %s; "+
 				"remove them too", application, e.Document))...)
 		}
 	}
@@ -76,21 +46,31 @@ func (t Trial) uselessRules() (out []api.Caution) {
 		}
 
 		if keys := grant.ApplicationsOf(t.After).KeysInstead(r.Resource); len(keys) > 0 {
-			out = append(out, warning(t.T("rule %s has no effect, because application default has no engine; name the application, as in %s",
+			out = append(out, Warning(t.T("rule %s has no effect, because application default has no engine; name the application, as in %s",
 				r.Name, excerpt.List(keys, 5, " / ")))...)
 		}
 	}
 	return out
 }
 
-// UselessEntry warns of a catalog entry for an unused default application. An import gets the same text for all of its entries.
-func UselessEntry(l locale.Locale, v fsm.View, document string) []api.Caution {
-	known := grant.ApplicationsOf(v)
-	if len(known.KeysInstead(document)) == 0 {
+// uselessEntry warns of a new catalog entry for an unused default application. An import gets the same text for all of its entries.
+func (t Trial) uselessEntry(document string) []api.Caution {
+	known := grant.ApplicationsOf(t.After)
+	if t.Before.CatalogueEntry(document) != nil || len(known.KeysInstead(document)) == 0 {
 		return nil
 	}
-	return warning(l.T("a catalog entry without an application has no effect, because application default has no engine; "+
+	return Warning(t.T("a catalog entry without an application has no effect, because application default has no engine; "+
 		"name the application, as in %s", excerpt.List(known.KeysInstead("DOCUMENT"), 5, " / ")))
+}
+
+// publicApps asks before a new application serves the first apps to anonymous users. That is no widening, because nothing was protected.
+func (t Trial) publicApps() []api.Caution {
+	a := fsm.OwnerOf(t.After.Applications(), fsm.AppsEngine)
+	isNew := a != nil && t.Before.Application(a.Name) == nil
+	if !isNew || !t.Before.BeforeFirstApp(fsm.AppsEngine) || !grant.IsPublic(t.After, a) {
+		return nil
+	}
+	return question(t.T("anyone who reaches the doors can use %s until you set up sign-in (usher provider --help)", a.Name))
 }
 
 // RemovedEngines asks before applications stop defining engines that have sessions. nodes is the cluster before the change.
@@ -114,7 +94,7 @@ func (t Trial) RemovedEngines(nodes []api.Node) []api.Caution {
 // SeveralAddresses warns of engine URLs whose names stand for several machines. rivals has their addresses by URL.
 func (t Trial) SeveralAddresses(rivals map[string][]string) (out []api.Caution) {
 	for _, url := range slices.Sorted(maps.Keys(rivals)) {
-		out = append(out, warning(t.T("%s has the addresses %s, and usher uses only one while that responds; if they are different "+
+		out = append(out, Warning(t.T("%s has the addresses %s, and usher uses only one while that responds; if they are different "+
 			"servers, add each as an engine", url, strings.Join(rivals[url], ", ")))...)
 	}
 	return out

@@ -82,7 +82,7 @@ func (t Trial) newBypasses() (opened []api.Widening, missed []api.Caution) {
 		case t.writes(b.Open) && !t.writes(b.Strict):
 			opened = append(opened, api.Widening{Text: b.Text(t.Locale), Named: true})
 		default:
-			missed = append(missed, warning(b.Text(t.Locale))...)
+			missed = append(missed, Warning(b.Text(t.Locale))...)
 		}
 	}
 	return opened, missed

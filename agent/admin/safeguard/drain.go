@@ -37,8 +37,8 @@ func LastEngines(l locale.Locale, nodes []api.Node, drained peer.ID, engine stri
 	case len(staysServed) == 0:
 		return nil
 	case isScoped:
-		return warning(l.T("an application loses its last engine, so it refuses new sessions until one is active"))
+		return Warning(l.T("an application loses its last engine, so it refuses new sessions until one is active"))
 	}
-	return warning(l.T("these applications lose their last engine, so they refuse new sessions until one is active: %s",
+	return Warning(l.T("these applications lose their last engine, so they refuse new sessions until one is active: %s",
 		excerpt.List(slices.Sorted(maps.Keys(staysServed)), 10, ", ")))
 }

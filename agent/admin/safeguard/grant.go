@@ -1,7 +1,10 @@
 package safeguard
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -20,18 +23,89 @@ func Lists(l locale.Locale, names, stored []string) (out []api.Caution) {
 	return out
 }
 
-// FirstGrant asks if the named grant closes its application to everyone else. documents returns the keys of all documents.
-func (t Trial) FirstGrant(name string, documents func() []string) []api.Caution {
-	g := t.After.Grant(name)
-	wasClosed := t.Before.Access(t.Before.Application(g.Application)) == fsm.AccessGranted
-	if wasClosed || t.After.Access(t.After.Application(g.Application)) != fsm.AccessGranted {
+// isMoved reports whether a grant is new, or has another pattern or application than before. The rules for patterns accept all other
+// grants, so that the users of a stored one can always be changed.
+func (t Trial) isMoved(g *fsm.Grant) bool {
+	old := t.Before.Grant(g.Name)
+	isKept := old != nil && old.Application == cmp.Or(g.Application, fsm.DefaultApplication) && grant.PlaceOf(old) == grant.PlaceOf(g)
+	return !isKept && !t.IsRestore
+}
+
+// uselessGrant refuses a grant that would not protect what it seems to.
+func (t Trial) uselessGrant() *Refusal {
+	known := sync.OnceValue(func() grant.Applications { return grant.ApplicationsOf(t.After) })
+	for _, put := range commandsOf[*fsm.PutGrant](t) {
+		if !t.isMoved(&put.Grant) {
+			continue
+		}
+		if why, next := t.faultOf(&put.Grant, known); why != "" {
+			return &Refusal{Section: "grants", Name: put.Grant.Name, Text: why, Next: next}
+		}
+	}
+	return nil
+}
+
+// faultOf says what is wrong with a grant as its command has it, and how to correct that. It returns "" if nothing is.
+func (t Trial) faultOf(g *fsm.Grant, known func() grant.Applications) (why, next string) {
+	place := grant.PlaceOf(g)
+	if why, next := grant.ListAdvice(place); why != "" {
+		return why + ", so it may protect nothing", next
+	}
+
+	// These patterns may be meant literally, so a caller who has not opted in to questions only gets the grant's warning.
+	if why, next := grant.QueryAdvice(place); why != "" && t.TakesQuestions {
+		return "the grant would match no request, because " + why, next
+	}
+	if named, document := grant.KeyIn(t.After, g); named != "" && t.TakesQuestions {
+		return "the grant would protect nothing, because its document begins with the name of an application",
+			fmt.Sprintf("use the application %s and the document %s", named, document)
+	}
+
+	if folder := place.SlashedFolder(); folder != "" && !t.IsFile { // See copiedSlash.
+		return fmt.Sprintf("the path %s ends in a slash, so it is unclear whether the pages below it are meant", g.Path),
+			fmt.Sprintf("write %s/* for the folder and everything in it, or %[1]s for this one address", folder)
+	}
+
+	// A file that names the default application may come before the machines that have its engines.
+	isInDefault := g.Application == "" || g.Application == fsm.DefaultApplication && !t.IsFile
+	if isInDefault && known().DefaultUnused {
+		return "the grant would protect nothing, because application default has no engine",
+			"name its application, which is one of: " + excerpt.List(known().Named, 10, ", ")
+	}
+	return "", ""
+}
+
+// copiedSlash asks about a path in a file that ends in a slash. It is not refused, because the file may be another cluster's export.
+func (t Trial) copiedSlash(g *fsm.Grant) []api.Caution {
+	folder := grant.PlaceOf(g).SlashedFolder()
+	if folder == "" || !t.isMoved(g) {
 		return nil
 	}
-	return lockout(t.T("this is the first grant of application %s, %s", g.Application, t.firstGrantEffect(g, documents)))
+	return lockout(t.T("the path %s of grant %s does not cover the pages below it; write %s/* for the folder and everything in it, "+
+		"or %[3]s for this one address", g.Path, g.Name, folder))
+}
+
+// firstGrants asks about each application that the change closes to everyone whom its first grants do not name.
+func (t Trial) firstGrants() (out []api.Caution) {
+	for _, old := range t.Before.ApplicationsAndDefault() {
+		name := fsm.ApplicationName(old)
+		if t.Before.Access(old) == fsm.AccessGranted || t.After.Access(t.After.Application(name)) != fsm.AccessGranted {
+			continue
+		}
+
+		switch grants := t.After.GrantsOf(name); {
+		case len(grants) == 0 || len(t.Before.GrantsOf(name)) > 0: // The caller has set sign_in.access.
+		case len(grants) == 1:
+			out = append(out, lockout(t.T("this is the first grant of application %s, %s", name, t.firstGrantEffect(grants[0])))...)
+		default:
+			out = append(out, lockout(t.T("these are the first grants of application %s, so it denies all access that they do not give", name))...)
+		}
+	}
+	return out
 }
 
 // firstGrantEffect says whom an application's first grant locks out, and names the documents that become inaccessible.
-func (t Trial) firstGrantEffect(g *fsm.Grant, documents func() []string) string {
+func (t Trial) firstGrantEffect(g *fsm.Grant) string {
 	denies := t.T("so it denies access to everyone except %s", grant.Who(g.To))
 	isPublic := slices.Contains(g.To, fsm.ToAnyone)
 	opensOnlyPath := g.Path != "" && g.Reach == fsm.ReachPath
@@ -55,7 +129,7 @@ func (t Trial) firstGrantEffect(g *fsm.Grant, documents func() []string) string 
 	}
 
 	closed := t.T("other documents")
-	if names := grant.Closed(g.Application, g.Document, documents(), grant.ApplicationsOf(t.After).Named); len(names) > 0 {
+	if names := grant.Closed(g.Application, g.Document, t.Documents(), grant.ApplicationsOf(t.After).Named); len(names) > 0 {
 		closed = t.T("the documents %s", excerpt.List(names, 10, ", "))
 	}
 	return t.T("%s. Until you add more grants, no one can open %s. Open connections to the application are closed once", denies, closed)

@@ -11,5 +11,5 @@ func LicenseRemoval(l locale.Locale, v fsm.View) []api.Caution {
 	if !fsm.LicenseRequired.In(v) {
 		return nil
 	}
-	return warning(l.T("new sessions will be refused, because license.required is set"))
+	return Warning(l.T("new sessions will be refused, because license.required is set"))
 }

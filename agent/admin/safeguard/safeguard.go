@@ -1,7 +1,8 @@
-// Package safeguard decides, in pure functions, which consequences of a change need a question or a warning.
+// Package safeguard decides, in pure functions, the defaults, refusals, questions and warnings of a change.
 //
-// Only the API's handlers and the planner of cluster files call it. The command and the console show its words, and pass on consent.
-// TestSafeguards in agent/clustertest tries each safeguard through the API.
+// A rule for the configuration is a method of Trial, so it holds for a route and for a cluster file alike. The functions beside those are
+// for other changes, and for what a state does not show, such as a password. The command and the console show their words, and pass on
+// consent. In agent/clustertest, TestSafeguards tries each safeguard, and TestRouteAndFileHaveTheSameRules compares the two ways.
 package safeguard
 
 import (
@@ -16,41 +17,132 @@ import (
 // Trial compares the stored configuration with the one that a change would leave.
 type Trial struct {
 	locale.Locale // the caller's language, and the time
-	Before, After fsm.View
-	Entries       func() []*fsm.CatalogueEntry // the catalog after the change, which a preview lacks
-	TLSPort       int                          // the port of this node's door if that has TLS of its own, and otherwise 0
+
+	Before   fsm.View // a stored state
+	After    fsm.View // has no files, tokens or certificates; see Try
+	Commands []fsm.Command
+
+	Entries   func() []*fsm.CatalogueEntry // the catalog after the change, which a preview lacks
+	Documents func() []string              // the keys of all documents
+	TLSPort   int                          // the port of this node's door if that has TLS of its own, and otherwise 0
+
+	TakesQuestions bool // the caller has opted in to questions
+	IsScoped       bool // the caller must not learn of other objects
+	IsFile         bool // the commands come from a cluster file
+	IsRestore      bool // that file comes from a snapshot, so its objects are not new, and no one can correct it
 }
 
-// Compares reports whether a trial depends on a setting.
-func Compares(key string) bool {
-	return grant.Restricts(key) || key == string(fsm.SignInURL) || key == string(fsm.APIHost)
+// Refusal says why a rule forbids the change of an object.
+type Refusal struct {
+	Section, Name string // where a cluster file has the object
+	Text, Next    string
+	IsConflict    bool // the change is valid, but something depends on the object
 }
 
-// Cautions returns the questions and warnings that follow from the two states alone.
-func (t Trial) Cautions() (out []api.Caution) {
+func (r *Refusal) Error() string { return r.Text }
+
+// Refusal returns the first reason to forbid the change, or nil.
+func (t Trial) Refusal() *Refusal {
+	for _, rule := range []func() *Refusal{t.uselessGrant, t.usedLibrary, t.endOfReplication, t.usedLocalProvider, t.omittedHTTPS} {
+		if refusal := rule(); refusal != nil {
+			return refusal
+		}
+	}
+	return nil
+}
+
+// Verdict holds what a caller has to know or accept about a change that is allowed.
+type Verdict struct {
+	Cautions     []api.Caution
+	Widenings    []api.Widening
+	EngineChecks []api.EngineCheck // what the nodes have found when they tried new engine URLs
+	Files        []api.SoleFiles   // those that the change takes out of the cluster
+}
+
+// Add adds the cautions that v does not have yet.
+func (v *Verdict) Add(all ...api.Caution) {
+	for _, c := range all {
+		if !slices.Contains(v.Cautions, c) {
+			v.Cautions = append(v.Cautions, c)
+		}
+	}
+}
+
+// Verdict returns the questions, the warnings and the widenings that follow from the change alone.
+func (t Trial) Verdict() (out Verdict) {
+	for _, cmd := range t.Commands {
+		out.Add(t.cautionsOf(cmd)...)
+	}
+	if t.StandsAlone() {
+		return out
+	}
+
 	for _, old := range t.Before.Applications() {
 		if kept := t.After.Application(old.Name); kept != nil {
-			out = slices.Concat(out, t.endOfHTTPS(old, kept), t.newRoots(old, kept))
+			out.Add(t.endOfHTTPS(old, kept)...)
 		} else {
-			out = append(out, t.removal(old.Name)...)
+			out.Add(t.removal(old.Name)...)
 		}
 	}
 
-	_, bypasses := t.newBypasses()
-	return slices.Concat(out, t.providerSwitch(), t.unknownSignInHost(), t.staleSignInHost(), t.uselessRules(), bypasses,
-		t.InheritedAccess())
+	opened, missed := t.newBypasses()
+	out.Add(slices.Concat(t.firstGrants(), t.newRoots(), t.unreachableSignIns(), t.publicApps(), t.providerSwitch(), t.unknownSignInHost(),
+		t.staleSignInHost(), t.uselessRules(), missed, t.inheritedAccess())...)
+	out.Widenings = slices.DeleteFunc(append(grant.Widened(t.Before, t.After), opened...), t.givesRole)
+	return out
 }
 
-// Widenings lists the ways in which the change may admit requests that are refused now; see grant.Widened.
-func (t Trial) Widenings() []api.Widening {
-	bypasses, _ := t.newBypasses()
-	return append(grant.Widened(t.Before, t.After), bypasses...)
+// cautionsOf returns the cautions about the object that a command stores.
+func (t Trial) cautionsOf(cmd fsm.Command) []api.Caution {
+	switch cmd := cmd.(type) {
+	case *fsm.PutProvider:
+		return t.allowedUsers(&cmd.Provider)
+	case *fsm.PutUser:
+		return Lists(t.Locale, cmd.User.Groups, orZero(t.Before.User(cmd.User.Name)).Groups)
+	case *fsm.PutGrant:
+		return append(Lists(t.Locale, cmd.Grant.To, orZero(t.Before.Grant(cmd.Grant.Name)).To), t.copiedSlash(&cmd.Grant)...)
+	case *fsm.PutLibrary:
+		return t.writableLibrary(cmd)
+	case *fsm.PutOneWriterLibrary:
+		return t.writableLibrary(&cmd.Library)
+	case *fsm.PutExpiringLibrary:
+		return t.writableLibrary(&cmd.Library)
+	case *fsm.PutTask:
+		return t.taskOutput(&cmd.Task, nil)
+	case *fsm.PutWritingTask:
+		return t.taskOutput(&cmd.Task, cmd.Writes)
+	case *fsm.PutCatalogueEntry:
+		return t.uselessEntry(cmd.Entry.Document)
+	}
+	return nil
 }
 
-func warning(text string) []api.Caution { return []api.Caution{{Text: text}} }
+// commandsOf returns the commands of a trial that have the type C.
+func commandsOf[C fsm.Command](t Trial) (out []C) {
+	for _, cmd := range t.Commands {
+		if own, ok := cmd.(C); ok {
+			out = append(out, own)
+		}
+	}
+	return out
+}
+
+func orZero[Row any](row *Row) *Row {
+	if row == nil {
+		return new(Row)
+	}
+	return row
+}
+
+// Warning returns a caution that stops no one.
+func Warning(text string) []api.Caution { return []api.Caution{{Kind: api.KindWarning, Text: text}} }
 
 // question returns a caution that stops a person, but not a script.
-func question(text string) []api.Caution { return []api.Caution{{Text: text, Ask: api.AskPerson}} }
+func question(text string) []api.Caution {
+	return []api.Caution{{Kind: api.CodeNeedsConsent, Text: text, Ask: api.AskPerson}}
+}
 
 // lockout returns a caution that stops a script too.
-func lockout(text string) []api.Caution { return []api.Caution{{Text: text, Ask: api.AskAlways}} }
+func lockout(text string) []api.Caution {
+	return []api.Caution{{Kind: api.CodeNeedsConsent, Text: text, Ask: api.AskAlways}}
+}

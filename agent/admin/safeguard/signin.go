@@ -6,7 +6,10 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -17,6 +20,27 @@ func (t Trial) providerSwitch() []api.Caution {
 		return nil
 	}
 	return question(t.T("users sign in with provider %s now; this signs everyone out, and admits the users of provider %s instead", old, next))
+}
+
+// allowedUsers asks about a provider's list of users if an entry looks like several, or if it opens a sign-in that is in use to everybody.
+func (t Trial) allowedUsers(p *fsm.Provider) []api.Caution {
+	old := t.Before.Provider(p.Name)
+	out := Lists(t.Locale, p.Allow, orZero(old).Allow)
+
+	opens := old != nil && !slices.Contains(old.Allow, account.Everybody) && slices.Contains(p.Allow, account.Everybody)
+	if opens && fsm.SignInProvider.In(t.After) == p.Name {
+		out = append(out, question(t.T("this lets every account of provider %s sign in, not only %s", p.Name, excerpt.List(old.Allow, 10, ", ")))...)
+	}
+	return out
+}
+
+// usedLocalProvider refuses a change to which grant.CheckLocalProvider objects.
+func (t Trial) usedLocalProvider() *Refusal {
+	err := grant.CheckLocalProvider(t.Before, t.After)
+	if err == nil {
+		return nil
+	}
+	return &Refusal{Section: "providers", Text: err.Error(), Next: "keep the provider, or remove these users too", IsConflict: true}
 }
 
 // signInHost returns the host of sign_in.url in lowercase, or "".
@@ -85,6 +109,6 @@ func (t Trial) staleSignInHost() []api.Caution {
 	case !certs.Matches(ownHosts(t.Before), host) || certs.Matches(ownHosts(t.After), host):
 		return nil
 	}
-	return warning(t.T("users still sign in at %s (sign_in.url), so that name must keep pointing to the doors; to move the sign-in, run "+
+	return Warning(t.T("users still sign in at %s (sign_in.url), so that name must keep pointing to the doors; to move the sign-in, run "+
 		"usher provider use %s --url %s", fsm.SignInURL.In(t.After), provider, better))
 }

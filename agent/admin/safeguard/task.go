@@ -1,7 +1,6 @@
 package safeguard
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -10,36 +9,50 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// EffectOnPeople says what writable libraries mean for a task with these write patterns. If it has none, it must be a program.
-func EffectOnPeople(l locale.Locale, task string, writes []string, libraries []*fsm.Library) []api.Caution {
+// taskOutput warns about a program or a task with write patterns, if these are new.
+func (t Trial) taskOutput(task *fsm.Task, writes []string) []api.Caution {
+	old := t.Before.Task(task.Name)
+	isKnown := old != nil && old.Action == task.Action && slices.Equal(orZero(t.Before.TaskFiles(task.Name)).Writes, writes)
+	if isKnown || t.IsScoped || task.Action != fsm.ActionExec && len(writes) == 0 {
+		return nil
+	}
+	return effectOnPeople(t.Locale, task.Name, writes, t.After.WritableLibraries())
+}
+
+// effectOnPeople says what writable libraries mean for a task with these write patterns. If it has none, it must be a program.
+func effectOnPeople(l locale.Locale, task string, writes []string, libraries []*fsm.Library) []api.Caution {
 	for _, library := range libraries {
 		switch {
 		case library.Mode != fsm.ModeFolder:
 		case len(writes) == 0:
-			return warning(l.T("task %s has no --writes, so it shares one node with other programs, and waits for that node after a crash; "+
+			return Warning(l.T("task %s has no --writes, so it shares one node with other programs, and waits for that node after a crash; "+
 				"to avoid that, use --writes none, or give it its own nodes with --tag", task))
 		case slices.ContainsFunc(writes, func(w string) bool { return strings.HasPrefix(w, library.Name+"/") }):
-			return warning(l.T("library %s is writable, so other nodes can see a part of what task %s writes there, and nothing is taken back "+
+			return Warning(l.T("library %s is writable, so other nodes can see a part of what task %s writes there, and nothing is taken back "+
 				"if it fails; to avoid that, declare files in a library that is not writable", library.Name, task))
 		}
 	}
 	return nil
 }
 
-// MakeWritable is EffectOnPeople for the first task that is affected if a library gets a mode.
-func MakeWritable(l locale.Locale, v fsm.View, name, mode string) []api.Caution {
-	if was := v.Library(name); was != nil && was.Mode == mode {
+// writableLibrary is effectOnPeople for the first task that is affected if a library gets another mode.
+func (t Trial) writableLibrary(put *fsm.PutLibrary) []api.Caution {
+	// Only a restore gets this far with such apps.
+	if names := t.unreplicatedApps(put.Name); len(names) > 0 {
+		return lockout(t.lostSaves(put.Name, names))
+	}
+	if was := t.Before.Library(put.Name); was != nil && was.Mode == put.Mode || t.IsScoped {
 		return nil
 	}
 
-	isFirst := len(v.WritableLibraries()) == 0
-	for _, task := range v.Tasks() {
-		writes := cmp.Or(v.TaskFiles(task.Name), &fsm.TaskFiles{}).Writes
-		joinsGroup := isFirst && v.IsDirect(task.Name)
+	isFirst := len(t.Before.WritableLibraries()) == 0
+	for _, task := range t.After.Tasks() {
+		writes := orZero(t.After.TaskFiles(task.Name)).Writes
+		joinsGroup := isFirst && t.After.IsDirect(task.Name)
 		if len(writes) == 0 && !joinsGroup {
 			continue
 		}
-		if cautions := EffectOnPeople(l, task.Name, writes, []*fsm.Library{{Name: name, Mode: mode}}); cautions != nil {
+		if cautions := effectOnPeople(t.Locale, task.Name, writes, []*fsm.Library{{Name: put.Name, Mode: put.Mode}}); cautions != nil {
 			return cautions
 		}
 	}

@@ -18,11 +18,11 @@ func ShortPassword(l locale.Locale, user, text string) []api.Caution {
 	if text == "" || utf8.RuneCountInString(text) >= password.MinLength {
 		return nil
 	}
-	return warning(l.T("the password of user %s is easy to guess; use at least %d characters", user, password.MinLength))
+	return Warning(l.T("the password of user %s is easy to guess; use at least %d characters", user, password.MinLength))
 }
 
-// InheritedAccess warns of the rights that a new user gets by name, and of those that a removed user leaves to the next one.
-func (t Trial) InheritedAccess() (out []api.Caution) {
+// inheritedAccess warns of the rights that a new user gets by name, and of those that a removed user leaves to the next one.
+func (t Trial) inheritedAccess() (out []api.Caution) {
 	for _, u := range slices.Concat(t.Before.Users(), t.After.Users()) {
 		isNew, isRemoved := t.Before.User(u.Name) == nil, t.After.User(u.Name) == nil
 		if !isNew && !isRemoved {
@@ -35,9 +35,9 @@ func (t Trial) InheritedAccess() (out []api.Caution) {
 		switch list := excerpt.List(lasting, 20, ", "); {
 		case len(lasting) == 0:
 		case isNew:
-			out = append(out, warning(t.T("the name %s already has access through %s; check that this is meant for the new user", u.Name, list))...)
+			out = append(out, Warning(t.T("the name %s already has access through %s; check that this is meant for the new user", u.Name, list))...)
 		default:
-			out = append(out, warning(t.T("a new user named %s would get access through %s", u.Name, list))...)
+			out = append(out, Warning(t.T("a new user named %s would get access through %s", u.Name, list))...)
 		}
 	}
 	return out
@@ -53,17 +53,17 @@ func OutrankedRole(l locale.Locale, u api.User, given string) []api.Caution {
 	if given == "" || u.Role == "" || u.Role == given {
 		return nil
 	}
-	return warning(l.T("%s has the role %s, because sign_in.roles also has the entry %s", u.Name, u.Role, u.Rule))
+	return Warning(l.T("%s has the role %s, because sign_in.roles also has the entry %s", u.Name, u.Role, u.Rule))
 }
 
 // RefusedToken warns if the application of a new user token requires a grant, and none admits the token.
 func RefusedToken(l locale.Locale, v fsm.View, k *fsm.UserToken) []api.Caution {
 	if grant.IsDisabled(v, k.User) {
-		return warning(l.T("the token is suspended until user %s is enabled", k.User))
+		return Warning(l.T("the token is suspended until user %s is enabled", k.User))
 	}
 
 	if known := grant.ApplicationsOf(v); known.DefaultUnused && k.Application == fsm.DefaultApplication {
-		return warning(l.T("the token opens nothing, because application default has no engine; name its application, which is one of: %s",
+		return Warning(l.T("the token opens nothing, because application default has no engine; name its application, which is one of: %s",
 			excerpt.List(known.Named, 10, ", ")))
 	}
 
@@ -73,6 +73,12 @@ func RefusedToken(l locale.Locale, v fsm.View, k *fsm.UserToken) []api.Caution {
 	if v.Access(a) != fsm.AccessGranted || holder.HasGrant() {
 		return nil
 	}
-	return warning(l.T("no grant of application %s admits user %s or a group of this token, so it opens nothing; check the name and the groups",
+	return Warning(l.T("no grant of application %s admits user %s or a group of this token, so it opens nothing; check the name and the groups",
 		k.Application, k.User))
+}
+
+// givesRole reports whether a widening is the role that a command gives to its user. Like a grant, that has no other purpose.
+func (t Trial) givesRole(w api.Widening) bool {
+	hasRole := func(put *fsm.PutUser) bool { return put.Role != "" }
+	return w.Setting == grant.SettingRoles && slices.ContainsFunc(commandsOf[*fsm.PutUser](t), hasRole)
 }

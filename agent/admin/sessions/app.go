@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/engine"
@@ -208,7 +209,7 @@ func (h *handlers) listApps(c *rest.Call, v fsm.View) (api.Apps, error) {
 	engines, urls := h.queryApps(c, v, appQuery{}), h.applicationURLs(c, v)
 	out := api.Apps{Items: []api.App{}, Engines: []api.AppsEngine{}, Without: []api.Ref{}, Missing: engines.Missing}
 	openTo := audiences(v)
-	for _, name := range rest.InScope(c.Caller.Scope, files.AppNames(v), c.Caller.Scope.IncludesApp) {
+	for _, name := range rest.InScope(c.Caller.Scope, safeguard.AppNames(v), c.Caller.Scope.IncludesApp) {
 		a := api.App{Name: name, Deployments: files.Deployments(v, name, 1)}
 		a = describeApp(v, a, engines.Items, urls, openTo)
 		a.Refresh = refreshOf(v, a, c.Now())
@@ -415,6 +416,17 @@ func (d Deps) DataLibrary(c *rest.Call) string {
 func (d Deps) EnginesKnowReadOnly(c *rest.Call) bool {
 	engines := (&handlers{Deps: d}).queryApps(c, c.Backend().View(), appQuery{}).Items
 	return !slices.ContainsFunc(engines, func(e engineApps) bool { return !e.ReadOnly })
+}
+
+// SavedFolders implements files.Deps.SavedFolders.
+func (d Deps) SavedFolders(c *rest.Call, app string, revision uint64) (folders []string) {
+	query := api.TrialSpec{Revision: revision} // Without an ID, this starts nothing.
+	for _, t := range (&handlers{Deps: d}).trials(c, c.Backend().View(), app, query) {
+		for _, folder := range t.Written {
+			folders = append(folders, t.Node.Name+": "+folder)
+		}
+	}
+	return folders
 }
 
 // ScanApp implements files.Deps.ScanApp.

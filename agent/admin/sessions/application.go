@@ -2,7 +2,6 @@ package sessions
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/assertion"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -36,7 +36,7 @@ func (h *handlers) applicationRoutes() []rest.Route {
 			rest.WithTables(tables|fsm.InGrants|fsm.InRules), rest.WithQuery("document", "a name or pattern, as in a grant"),
 			rest.WithQuery("path", "a path or pattern, as in a grant")),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", h.putApplication,
-			rest.WithCondition, rest.WithQuery("accept", "store it despite these problems: engine_unreachable, exceeds_license, or both")),
+			rest.WithCondition, rest.WithQuery(rest.ParamAccept, "store it despite these problems: engine_unreachable, exceeds_license, or both")),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the "+
 			"default application, but protected engines are closed", removeApplication, rest.WithCondition, rest.WithPreview),
 		rest.InternalRoute(http.MethodPost, tryEnginesPath, "Connect from this node to engine URLs", h.internalTryEngines),
@@ -123,7 +123,7 @@ func (h *handlers) application(c *rest.Call, v fsm.View, name string) (api.Appli
 		if w := tiedWarning(v, row); w != nil {
 			a.HostProblems = append(a.HostProblems, w.String())
 		}
-		a.NeedsHTTPS = h.needsHTTPS(v, row)
+		a.NeedsHTTPS = safeguard.NeedsHTTPS(v, v, row, h.TLSPort)
 		if why := grant.NobodyGranted(v, row); why != "" {
 			a.HostProblems = append(a.HostProblems, why+"; "+access.GrantAdvice(v, row))
 		}
@@ -235,23 +235,15 @@ func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.App
 		in.EngineURLs, in.EngineNodes, in.EngineTags = old.EngineURLs, old.EngineNodes, old.EngineTags
 	}
 	row := ApplicationRow(name, in)
-	h.addHTTPSForSignIn(v, &row, c.Now())
 	if err := h.ValidateApplication(&row); err != nil {
-		if advice, ok := errors.AsType[*api.Problem](err); ok {
-			return api.Application{}, rest.Invalid(err.Error(), advice.Next)
-		}
 		return api.Application{}, rest.Invalid(err.Error(), "")
 	}
-	put := &fsm.PutApplication{Application: row, If: c.Condition.Match}
-	checks, err := h.reviewEngines(c, v, put)
-	if err != nil {
+	if _, err := c.Propose(&fsm.PutApplication{Application: row, If: c.Condition.Match}); err != nil {
 		return api.Application{}, err
 	}
-	if _, err := c.Propose(put); err != nil {
-		return api.Application{}, err
-	}
+
 	out, err := h.application(c, c.View, name)
-	out.EngineChecks = checks
+	out.EngineChecks = c.EngineChecks()
 	if why := access.ClosedEngines(h.Overview.State(c.View)); why != "" {
 		out.HostProblems = append(out.HostProblems, why+"; "+access.ClosedAdvice)
 	}

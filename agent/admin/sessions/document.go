@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
@@ -199,7 +198,6 @@ func putCatalogueEntry(c *rest.Call, in api.CatalogueChange) (api.CatalogueEntry
 			fmt.Sprintf("the picture has %d bytes, but the limit is %d KiB", len(row.Picture), fsm.MaxPictureBytes>>10), "use a smaller one")
 	}
 
-	c.Caution(safeguard.UselessEntry(c.Locale(), v, document)...)
 	if _, err := c.Propose(&fsm.PutCatalogueEntry{Entry: row, KeepPicture: in.Picture == nil, If: c.Condition.Match}); err != nil {
 		return api.CatalogueEntry{}, err
 	}

@@ -7,11 +7,11 @@ import (
 	"net/http"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
@@ -25,13 +25,6 @@ type EngineReviewer struct {
 	TryEngines func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult // for this node
 }
 
-// EngineReview is the expected effect of a change on the engines that applications define.
-type EngineReview struct {
-	Checks   []api.EngineCheck
-	Doubts   []*api.Problem // reasons against the change that the caller may accept
-	Cautions []api.Caution
-}
-
 // nodeTrial is one node's part of a review.
 type nodeTrial struct {
 	node    *fsm.Node
@@ -41,50 +34,65 @@ type nodeTrial struct {
 	rivals  map[string][]string // by URL; see rpc.TriedURL
 }
 
-// Review has the selected nodes try the engine URLs of the applications in which these or their nodes differ between two states. It
-// returns an error if a node must not or cannot run one of the engines.
-func (r EngineReviewer) Review(c *rest.Call, before, after fsm.View) (out EngineReview, _ error) {
+// Judge implements rest.Check. It has the selected nodes try the engine URLs of the applications in which these or their nodes differ
+// between the two states. It returns an error if a node must not or cannot run one of the engines.
+func (r EngineReviewer) Judge(c *rest.Call, trial safeguard.Trial, out *safeguard.Verdict) error {
+	before, after := trial.Before, trial.After
 	changed := slices.DeleteFunc(after.Applications(), func(a *fsm.Application) bool {
 		old := before.Application(a.Name)
 		return len(a.EngineURLs) == 0 || a.DefinesSameEngines(old) && sameWay(before, after, old, a)
 	})
+	storesApplication := func(cmd fsm.Command) bool { return fsm.KindOf(cmd) == fsm.KindPutApplication }
+	if len(changed) == 0 && !slices.ContainsFunc(trial.Commands, storesApplication) {
+		return nil
+	}
+
 	if err := before.CheckSharedLimit(after.Applications()); err != nil {
-		return out, err
+		return err
 	}
 	if err := checkSharedNames(c, r.Overview.State(before), after); err != nil {
-		return out, err
+		return err
 	}
-	out.Cautions = c.Trial(before, after).RemovedEngines(r.Overview.State(before).Nodes())
+	out.Add(trial.RemovedEngines(r.Overview.State(before).Nodes())...)
 
 	var gaining []string
 	rivals := map[string][]string{}
 	for _, t := range r.tryAll(c, before, after, changed) {
 		if t.refusal != "" {
-			return out, rest.Invalid(t.refusal, "nothing was changed; correct the URL, or select other nodes")
+			return rest.Invalid(t.refusal, "nothing was changed; correct the URL, or select other nodes")
 		}
 		if n := engineCount(before, after, t.node); len(t.checks) > 0 && n > fsm.MaxEngines {
-			return out, rest.Invalid(fmt.Sprintf("node %s would have %d engines, but a node can have at most %d", t.node.Name, n, fsm.MaxEngines),
+			return rest.Invalid(fmt.Sprintf("node %s would have %d engines, but a node can have at most %d", t.node.Name, n, fsm.MaxEngines),
 				"nothing was changed; select other nodes with --node or --tag")
 		}
-		out.Checks = append(out.Checks, t.checks...)
+		out.EngineChecks = append(out.EngineChecks, t.checks...)
 		maps.Copy(rivals, t.rivals)
 		getsOwnEngine := slices.ContainsFunc(t.checks, func(check api.EngineCheck) bool { return !after.IsShared(check.Engine.Name()) })
 		if getsOwnEngine && t.node.State == peer.StateActive && !t.node.Serves() {
 			gaining = append(gaining, t.node.Name)
 		}
 	}
-	out.Cautions = append(out.Cautions, c.Trial(before, after).SeveralAddresses(rivals)...)
+	out.Add(trial.SeveralAddresses(rivals)...)
+
 	for _, a := range changed {
-		if why := unreachable(before, after, a, out.Checks); why != "" {
-			out.Doubts = append(out.Doubts, rest.NewProblem(http.StatusConflict, api.CodeEngineUnreachable, why,
-				"nothing was changed; start the engine or correct the request, or repeat it with ?accept=engine_unreachable"))
-		}
+		out.Add(doubt(c, api.CodeEngineUnreachable, unreachable(before, after, a, out.EngineChecks),
+			"start the engine or correct the request, or repeat it")...)
 	}
-	if why := exceedsLicense(before.NodeLimit(fsm.StampOf(c.Now())), after.ServingNodes(), gaining); why != "" {
-		out.Doubts = append(out.Doubts, rest.NewProblem(http.StatusConflict, api.CodeExceedsLicense, why,
-			"nothing was changed; select fewer nodes, or repeat the request with ?accept=exceeds_license"))
+	out.Add(doubt(c, api.CodeExceedsLicense, exceedsLicense(before.NodeLimit(fsm.StampOf(c.Now())), after.ServingNodes(), gaining),
+		"select fewer nodes, or repeat the request")...)
+	return nil
+}
+
+// doubt returns the caution for a reason against a change, unless why is "". Where a caller has no way to accept it, it is a warning. That
+// includes a cluster file, which often comes before the machines that it describes.
+func doubt(c *rest.Call, kind api.Code, why, next string) []api.Caution {
+	switch {
+	case why == "":
+		return nil
+	case !c.Offers(rest.ParamAccept):
+		return safeguard.Warning(why)
 	}
-	return out, nil
+	return []api.Caution{{Kind: kind, Text: why, Ask: api.AskAlways, Next: "nothing was changed; " + next + " with ?accept=" + string(kind)}}
 }
 
 // sameWay reports whether an application reaches its engines from the same nodes as before, and trusts the same certificates.
@@ -219,27 +227,4 @@ func exceedsLicense(limit, serving int, gaining []string) string {
 	}
 	return fmt.Sprintf("the license limits the active nodes with engines to %d, and %d are in use: of the nodes that get their first "+
 		"engine (%s), %d would go on standby, and take no sessions or tasks", limit, serving, excerpt.List(gaining, 10, ", "), over)
-}
-
-// reviewEngines reviews a change of one application, and returns the first doubt that the request does not accept as an error.
-func (h *handlers) reviewEngines(c *rest.Call, v fsm.View, put *fsm.PutApplication) ([]api.EngineCheck, error) {
-	accepted := strings.FieldsFunc(c.Param("accept"), func(r rune) bool { return r == ',' })
-	for _, code := range accepted {
-		if code != string(api.CodeEngineUnreachable) && code != string(api.CodeExceedsLicense) {
-			return nil, rest.Malformed(fmt.Sprintf("accept=%s is unknown", excerpt.Of(code, 64)), "use engine_unreachable or exceeds_license")
-		}
-	}
-	after, rejection := v.Preview(put)
-	if rejection != nil {
-		return nil, nil //nolint:nilerr // the state machine will reject and audit it, or return the result of a repeated request
-	}
-	review, err := EngineReviewer{h.Overview, h.TryEngines}.Review(c, v, after)
-	for _, doubt := range review.Doubts {
-		if !slices.Contains(accepted, string(doubt.Code)) {
-			return nil, doubt
-		}
-	}
-
-	c.Caution(review.Cautions...)
-	return review.Checks, err
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
@@ -54,32 +53,6 @@ func (h *handlers) portProblems(c *rest.Call, v fsm.View, a *fsm.Application) (o
 	return out
 }
 
-// needsHTTPS reports whether no one can sign in to an application until it has door.https. That is certain only if the doors serve the
-// sign-in host, or have done so, because otherwise a proxy that door.trusted_networks lacks may serve both.
-func (h *handlers) needsHTTPS(v fsm.View, a *fsm.Application) bool {
-	return h.TLSPort == 0 && projection.SignInLacksHTTPS(v, a) && projection.ServesSignInHost(v, a)
-}
-
-// addHTTPSForSignIn sets door.https in a changed application if the change makes its users depend on HTTPS, and all of its hosts can
-// get certificates. It does not overrule a caller who sets or removes door.https.
-func (h *handlers) addHTTPSForSignIn(v fsm.View, row *fsm.Application, now time.Time) {
-	const key = string(fsm.DoorHTTPS)
-	old := v.Application(row.Name)
-	if row.HasSetting(key) || old != nil && (v.HTTPS(old) || h.needsHTTPS(v, old)) {
-		return
-	}
-	after, err := v.Preview(&fsm.PutApplication{Application: *row})
-	if err != nil {
-		return
-	}
-	a := after.Application(row.Name)
-	if h.needsHTTPS(after, a) && !slices.ContainsFunc(a.HostNames(), func(host string) bool { return !doorcerts.CanCertify(v, host, now) }) {
-		settings := rest.MapOf(row.Settings)
-		settings[key] = "true"
-		row.Settings = rest.PairsOf(settings)
-	}
-}
-
 // HTTPSWarnings returns a function that reports applications that wait for HTTPS or cannot be opened without it, and a password form
 // that apps can read. tlsPort is as in Deps.
 func HTTPSWarnings(tlsPort int) func(overview.State) []api.Warning {
@@ -98,7 +71,7 @@ func HTTPSWarnings(tlsPort int) func(overview.State) []api.Warning {
 			edit := api.Action{Command: "application set", Name: a.Name}
 			useProvider := api.Action{Command: "provider use", Name: fsm.SignInProvider.In(v)}
 			switch lacks := tlsPort == 0 && projection.SignInLacksHTTPS(v, a); {
-			case lacks && projection.ServesSignInHost(v, a):
+			case lacks && projection.ServesSignInHost(v, v, a):
 				warn(api.WarnSignInUnreachable, true, "no one can open application "+a.Name+", which requires sign-in but has no HTTPS",
 					turnOn, edit)
 			case lacks:

@@ -13,7 +13,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/library/logarchive"
@@ -183,9 +182,6 @@ func (h *handlers) putTask(c *rest.Call, in api.TaskSpec) (api.Task, error) {
 		return api.Task{}, rest.Invalid(err.Error(), "")
 	}
 
-	if (in.Program != "" || len(in.Writes) > 0) && c.Caller.Scope == nil { // The warning can name a library.
-		c.Caution(safeguard.EffectOnPeople(c.Locale(), row.Name, in.Writes, c.Backend().View().WritableLibraries())...)
-	}
 	if writes := taskspec.Writes(in.Writes); len(writes) > 0 {
 		return h.changeTask(c, &fsm.PutWritingTask{Task: row, If: c.Condition.Match, Writes: writes})
 	}

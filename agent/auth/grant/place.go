@@ -193,3 +193,22 @@ func (p Place) BeyondPath() string {
 	}
 	return ""
 }
+
+// SlashedFolder returns a path without its final slash, or "" if it has none or is the root. Such a path matches one address, although
+// other proxies take it for a folder.
+func (p Place) SlashedFolder() string {
+	if folder := strings.TrimRight(p.Path, `/\`); folder != p.Path {
+		return folder
+	}
+	return ""
+}
+
+// KeyIn splits the document of a grant if it is a key, such as apps:sales, where a name belongs. Otherwise application is "".
+func KeyIn(v fsm.View, g *fsm.Grant) (application, document string) {
+	application, document, isKey := strings.Cut(g.Document, ":")
+	mayBeMeant := cmp.Or(g.Application, fsm.DefaultApplication) == fsm.DefaultApplication || application == g.Application
+	if !isKey || !mayBeMeant || v.Application(application) == nil {
+		return "", ""
+	}
+	return application, cmp.Or(document, "*")
+}

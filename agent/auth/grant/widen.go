@@ -45,6 +45,28 @@ func (p policy) needsUser() bool {
 	return source == fsm.SourceForwardAuth || source != fsm.SourceNone && p.Access(p.app) != "open"
 }
 
+// publicGrant returns a grant that opens the whole application to anonymous users, or nil.
+func (p policy) publicGrant() *fsm.Grant {
+	for _, g := range p.grants {
+		coversPrefix := func(prefix string) bool { return g.Path != "" && covers(g.Path, prefix+"/*") }
+		isWhole := covers(g.Document, "*") || g.Reach == fsm.ReachApplication || slices.ContainsFunc(p.Prefixes(p.app), coversPrefix)
+		if isWhole && slices.Contains(g.To, fsm.ToAnyone) {
+			return g
+		}
+	}
+	return nil
+}
+
+func (p policy) isPublic() bool {
+	if p.granted() {
+		return p.publicGrant() != nil
+	}
+	return !p.needsUser()
+}
+
+// IsPublic reports whether anonymous users can open an application as a whole.
+func IsPublic(v fsm.View, a *fsm.Application) bool { return policyOf(v, a).isPublic() }
+
 // limit is a setting that can keep requests out.
 type limit struct {
 	key     string
@@ -126,9 +148,9 @@ func moreNetworks(before, after []string) bool {
 }
 
 // Widened lists the ways in which the second state may admit requests that the first one refuses. If in doubt, it reports a widening.
-// New grants and new grantees are reported only if they open more than they name, because admitting users is their purpose. It sets
-// Widening.Named only for changes that can never be a side effect. For settings that is left to the caller, which knows the settings that
-// its request names.
+// New grants and new grantees are reported only if they open more than they name, or the whole application to anonymous users, because
+// admitting users is their purpose. It sets Widening.Named only for changes that can never be a side effect. For settings that is left to
+// the caller, which knows the settings that its request names.
 func Widened(before, after fsm.View) []api.Widening {
 	out := loosened(clusterLimits(), policyOf(before, nil), policyOf(after, nil))
 	var causes []api.Widening
@@ -233,6 +255,9 @@ func (p policy) widenedBy(next policy) []api.Widening {
 	}
 	if p.name == next.name && next.granted() {
 		out = append(out, p.reachedBy(next)...)
+		if g := next.publicGrant(); g != nil && !p.isPublic() {
+			out = append(out, api.Widening{Named: true, Text: "grant " + g.Name + " admits users who are not signed in"})
+		}
 	}
 	switch {
 	case p.name == next.name && next.guardsDocuments():

@@ -208,7 +208,6 @@ func germanConsoleNodes() map[string]string {
 		"%s open sessions will be lost. To avoid that, drain the node first.":                                                           "%s offene Sitzungen gehen verloren. Um das zu vermeiden, lassen Sie den Knoten zuerst auslaufen.",
 		"A library is a folder that is replicated across nodes.":                                                                        "Eine Bibliothek ist ein Ordner, der zwischen Knoten repliziert wird.",
 		"Give up the files that no other node has":                                                                                      "Dateien aufgeben, die kein anderer Knoten hat",
-		"Change the tags anyway":                                                                                                        "Tags trotzdem ändern",
 		"The cluster will no longer show this node's access records.":                                                                   "Der Cluster zeigt die Zugriffseinträge dieses Knotens dann nicht mehr.",
 		"All users must sign in again, because this node knows the sign-in keys.":                                                       "Alle Benutzer müssen sich neu anmelden, weil dieser Knoten die Anmeldeschlüssel kennt.",
 		"Checks on %s: %d failed, %d with warnings":                                                                                     "Prüfungen auf %s: %d fehlgeschlagen, %d mit Warnungen",

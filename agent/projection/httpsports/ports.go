@@ -152,16 +152,6 @@ func (p *Ports) bind(ctx context.Context, port int, key fsm.IntKey) (net.Listene
 	return rawio.NewListener(ln)
 }
 
-// Check is like CheckChange, for the effect of one command.
-func (p *Ports) Check(cmd fsm.Command) error {
-	before := p.node.View()
-	after, rejection := before.Preview(cmd)
-	if rejection != nil {
-		return nil //nolint:nilerr // the state machine reports it
-	}
-	return p.CheckChange(before, after)
-}
-
 // CheckChange returns an error if a new state would open a port that this node cannot bind. Other nodes can only warn afterward. It
 // also applies projection.CheckConsoleHost.
 func (p *Ports) CheckChange(before, after fsm.View) error {

@@ -119,8 +119,8 @@ func grantAdd(c *command.Call) error {
 		names = peer.NamesAfter(spec.Document+spec.Path, cmp.Or(spec.Application, fsm.DefaultApplication))
 	}
 	for _, name := range names {
-		g, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.Grant, error) {
-			return c.API.PutGrant(ctx, name, spec, api.IfAbsent(), widen)
+		g, err := command.Request(c, func(ctx context.Context) (api.Grant, error) {
+			return c.API.PutGrant(ctx, name, spec, api.IfAbsent())
 		})
 		switch {
 		case err == nil:

@@ -51,8 +51,8 @@ func providerUse(c *command.Call) error {
 			return err
 		}
 	}
-	u, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.ProviderInUse, error) {
-		return c.API.UseProvider(ctx, c.Arg(0), api.ProviderUse{URL: c.CLI.String("url")}, widen)
+	u, err := command.Request(c, func(ctx context.Context) (api.ProviderInUse, error) {
+		return c.API.UseProvider(ctx, c.Arg(0), api.ProviderUse{URL: c.CLI.String("url")})
 	})
 	if err != nil {
 		return err

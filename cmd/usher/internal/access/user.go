@@ -131,8 +131,8 @@ func userAdd(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	u, err := command.RequestGuarded(c, func(ctx context.Context, consent api.Option) (api.User, error) {
-		return c.API.PutUser(ctx, c.Arg(0), api.UserChange{Groups: userGroups(c), Password: password, Role: role}, api.IfAbsent(), consent)
+	u, err := command.Request(c, func(ctx context.Context) (api.User, error) {
+		return c.API.PutUser(ctx, c.Arg(0), api.UserChange{Groups: userGroups(c), Password: password, Role: role}, api.IfAbsent())
 	})
 	if command.IsCode(err, api.CodePrecondition) {
 		return command.Failed("change the password with usher user password "+c.Arg(0), "there is already a user %s", c.Arg(0))
@@ -172,8 +172,8 @@ func userChange(c *command.Call, change func(*api.UserChange) error) error {
 	if err := change(&to); err != nil {
 		return err
 	}
-	u, err = command.RequestGuarded(c, func(ctx context.Context, consent api.Option) (api.User, error) {
-		return c.API.PutUser(ctx, u.Name, to, api.IfMatch(u.Etag), consent)
+	u, err = command.Request(c, func(ctx context.Context) (api.User, error) {
+		return c.API.PutUser(ctx, u.Name, to, api.IfMatch(u.Etag))
 	})
 	if err != nil {
 		return err
@@ -220,9 +220,7 @@ func userRemove(c *command.Call) error {
 		return err
 	}
 
-	_, err = command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
-		return struct{}{}, c.API.RemoveUserWith(ctx, u.Name, how, api.IfMatch(u.Etag), widen)
-	})
+	err = c.Do(func(ctx context.Context) error { return c.API.RemoveUserWith(ctx, u.Name, how, api.IfMatch(u.Etag)) })
 	if err != nil {
 		return err
 	}
@@ -296,8 +294,8 @@ func userTokenCreate(c *command.Call) error {
 	spec := api.UserTokenSpec{
 		User: c.Arg(0), Groups: userGroups(c), Application: c.CLI.String("application"), Note: c.CLI.String("note"), TTL: api.Duration(ttl),
 	}
-	t, err := command.RequestGuarded(c, func(ctx context.Context, consent api.Option) (api.NewUserToken, error) {
-		return c.API.CreateUserToken(ctx, spec, consent)
+	t, err := command.Request(c, func(ctx context.Context) (api.NewUserToken, error) {
+		return c.API.CreateUserToken(ctx, spec)
 	})
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher application list shows the names")

@@ -54,9 +54,6 @@ func deploy(c *command.Call) error {
 	if err == nil && c.CLI.IsSet("own-host") {
 		certificate, err = prepareOwnHost(c, l, name)
 	}
-	if err == nil {
-		err = confirmNewData(c, l.Items, dir, name)
-	}
 	if err != nil {
 		return err
 	}
@@ -152,8 +149,8 @@ func setUp(c *command.Call, host string) error {
 		return err
 	}
 	if a.Name == "" || c.CLI.IsSet("https") {
-		a, err = command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.Application, error) {
-			return c.API.PutApplication(ctx, application, spec, only, widen)
+		a, err = command.Request(c, func(ctx context.Context) (api.Application, error) {
+			return c.API.PutApplication(ctx, application, spec, only)
 		})
 		if err != nil {
 			return err
@@ -165,7 +162,6 @@ func setUp(c *command.Call, host string) error {
 	if err != nil && !command.IsCode(err, api.CodePrecondition) {
 		return err
 	}
-	sessions.WarnIfOpen(c, application)
 	a, err = https.Await(a)
 	for _, problem := range a.HostProblems {
 		fmt.Fprintln(c.Stderr, "warning: "+output.Printable(problem))

@@ -1,7 +1,6 @@
 package apps
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"slices"
@@ -41,40 +40,4 @@ func describe(c *command.Call, dir string, files, dirs []string, engines []api.A
 		warn(c, text)
 	}
 	return r, nil
-}
-
-// confirmNewData asks before a deployment adds data: true to an app that has saved files, because its data folder will not have them.
-// Without that key, it warns that such saves fail or are lost, because an author's token may not read the cluster's warnings.
-func confirmNewData(c *command.Call, all []api.App, dir, name string) error {
-	i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name })
-	keeps, says := engine.DataIn(os.DirFS(dir))
-	if i < 0 || says && !keeps {
-		return nil
-	}
-
-	trials, err := command.Request(c, func(ctx context.Context) (api.List[api.Trial], error) {
-		return c.API.TryApp(ctx, name, api.TrialSpec{Revision: all[i].Deployments[0].Revision}) // Without an ID, this starts nothing.
-	})
-	hasWritten := slices.ContainsFunc(trials.Items, func(t api.Trial) bool { return len(t.Written) > 0 })
-	if !says && hasWritten {
-		warn(c, name+" has saved files beside its code, for which it needs the key data; "+
-			`to keep them, add "data: true" to usher-app.yaml, or else "data: false"`)
-	}
-	if !says {
-		return nil // An error has only cost the warning.
-	}
-	if err != nil || !hasWritten {
-		return err
-	}
-
-	warn(c, "with data: true, "+name+" starts without the files that it has saved so far. These folders keep them for a week; "+
-		"those with * appear when the app stops:")
-	for _, t := range trials.Items {
-		for _, folder := range t.Written {
-			fmt.Fprintln(c.Stderr, output.Printable("  "+output.NodeName(t.Node)+": "+folder))
-		}
-	}
-	fmt.Fprintf(c.Stderr, "to continue with one of them, an administrator runs this on its node, before users save more: "+
-		"usher file put FOLDER %s\n", output.ShellQuote(api.AppDataLibrary+"/"+name))
-	return c.Confirm("deploy %s without these files", name)
 }

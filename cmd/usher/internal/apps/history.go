@@ -10,7 +10,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
-	"github.com/ushercluster/usher/cmd/usher/internal/files"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 )
 
@@ -107,14 +106,7 @@ func rollback(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	send := func(ctx context.Context) (api.Published, error) { return c.API.RollBackAppTo(ctx, a.Name, spec, nil) }
-	done, err := files.ConfirmDiscard(c, send)
-	if spec.Detach = command.IsCode(err, api.CodeDetachesData); spec.Detach {
-		if err = c.Confirm("the earlier version lacks data: true, so %s will not see what it has saved. Roll back anyway", a.Name); err == nil {
-			warn(c, "what "+a.Name+" has saved stays in its data folder, and returns with the line data: true")
-			done, err = files.ConfirmDiscard(c, send)
-		}
-	}
+	done, err := command.Guarded(c, func(ctx context.Context) (api.Published, error) { return c.API.RollBackAppTo(ctx, a.Name, spec, nil) })
 	if done.Warning != "" {
 		warn(c, done.Warning)
 	}

@@ -97,8 +97,8 @@ func setOwnHost(c *command.Call, app api.App, host string) error {
 		delete(settings, hostsKey)
 	}
 	a.Settings = settings
-	a, err = command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.Application, error) {
-		return c.API.PutApplication(ctx, owner, a.ApplicationSpec, api.IfMatch(a.Etag), widen)
+	a, err = command.Request(c, func(ctx context.Context) (api.Application, error) {
+		return c.API.PutApplication(ctx, owner, a.ApplicationSpec, api.IfMatch(a.Etag))
 	})
 	for _, problem := range a.HostProblems {
 		warn(c, problem)

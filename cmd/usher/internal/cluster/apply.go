@@ -41,10 +41,10 @@ func exportCommand(p *command.Program) *cli.Command {
 
 func applyCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
-		Name: "apply", Usage: "make the cluster's configuration match a file", ArgsUsage: "FILE",
+		Name: "apply", Usage: "add and change the objects that a file describes", ArgsUsage: "FILE",
 		Description: "Shows the difference, asks, and makes all changes at once. Nothing is changed if the file is invalid, or if the " +
 			"configuration changes while the command waits for your answer. FILE has the format of usher cluster export, and may " +
-			"omit sections; - reads standard input.",
+			"omit sections; - reads standard input. Objects that its sections omit are named, and stay unless you add --prune.",
 		Flags: []cli.Flag{
 			command.BoolFlag("dry-run", "only show the difference"),
 			command.BoolFlag("prune", "also remove what the file's sections do not list"),
@@ -132,7 +132,7 @@ func shortenedSecret(file []byte, whole *yaml.Node) int {
 // --dry-run, --widen, --abandon-files and --yes.
 func Apply(c *command.Call, in api.ClusterApply) error {
 	in.DryRun = true
-	plan, err := sendFile(c, "comparing", in, api.Widen(api.WidenNever))
+	plan, err := command.Guarded(c, func(ctx context.Context) (api.ClusterPlan, error) { return sendFile(ctx, c, "comparing", in) })
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func Apply(c *command.Call, in api.ClusterApply) error {
 			for _, f := range plan.Files {
 				o.Warnings([]string{f.Text})
 			}
-			o.Line("%s; nothing was changed", output.Plural(len(plan.Changes), "difference"))
+			o.Line("%s; nothing was changed%s", output.Plural(len(plan.Changes), "difference"), keptSummary(plan, in.Prune))
 		})
 	}
 	preview := &output.Printer{}
@@ -152,12 +152,12 @@ func Apply(c *command.Call, in api.ClusterApply) error {
 		return err
 	}
 
-	question, consent := "make "+output.Plural(len(plan.Changes), "change"), api.WidenNever
+	question, consent := "make "+output.Plural(len(plan.Changes), "change"), api.Consent{api.CodeNeedsConsent}
 	if len(plan.Widens) > 0 {
 		if c.CLI.Bool("yes") && !c.CLI.Bool("widen") {
 			return command.Failed("if that is intended, add --widen", "these changes widen access, so nothing was changed")
 		}
-		question, consent = question+" and widen access", api.WidenAllow
+		question, consent = question+" and widen access", append(consent, api.CodeWidensAccess)
 	}
 	c.Announce(plan.Ends)
 	if err := c.Confirm("%s", question); err != nil {
@@ -165,31 +165,44 @@ func Apply(c *command.Call, in api.ClusterApply) error {
 	}
 	in.DryRun, in.Version = false, plan.Version
 	step := "applying"
-	err = c.KeepingFiles(func(files api.Option) error {
-		plan, err = sendFile(c, step, in, api.Widen(consent), files)
-		step = "" // The progress of the files says more than a line for each repetition.
-		return err
+	plan, err = command.Guarded(c.Confirmed(consent...), func(ctx context.Context) (api.ClusterPlan, error) {
+		defer func() { step = "" }() // The progress of the files says more than a line for each repetition.
+		return sendFile(ctx, c, step, in)
 	})
 	if err != nil {
 		return err
 	}
-	return c.Print(plan, func(o *output.Printer) { o.Line("done: %s", output.Plural(len(plan.Changes), "change")) })
+	return c.Print(plan, func(o *output.Printer) {
+		o.Line("done: %s%s", output.Plural(len(plan.Changes), "change"), keptSummary(plan, in.Prune))
+	})
+}
+
+// keptSummary returns the end of the last line, which keeps it from being taken for a match with the file.
+func keptSummary(plan api.ClusterPlan, isPruned bool) string {
+	if len(plan.Kept) == 0 {
+		return ""
+	}
+	text := "; the cluster keeps " + output.Plural(len(plan.Kept), "object") + " that the file omits"
+	if isPruned {
+		return text
+	}
+	return text + " (see --prune)"
 }
 
 // sendFile shows the step as its progress, unless that is empty.
-func sendFile(c *command.Call, step string, in api.ClusterApply, opts ...api.Option) (api.ClusterPlan, error) {
+func sendFile(ctx context.Context, c *command.Call, step string, in api.ClusterApply) (api.ClusterPlan, error) {
 	timeout := applyTimeout
 	if c.CLI.IsSet("timeout") {
 		timeout = c.CLI.Duration("timeout")
 	}
-	ctx, cancel := context.WithTimeout(c.Ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	progress := c.NewProgress()
 	defer progress.Done()
 	if step != "" {
 		progress.Show("%s the configuration", step)
 	}
-	return c.API.ApplyCluster(ctx, in, opts...)
+	return c.API.ApplyCluster(ctx, in)
 }
 
 func printPlan(o *output.Printer, plan api.ClusterPlan) {
@@ -203,6 +216,9 @@ func printPlan(o *output.Printer, plan api.ClusterPlan) {
 			}
 			o.Line("    %s", strings.TrimPrefix(f.Field+": "+value, ": "))
 		}
+	}
+	for _, kept := range plan.Kept {
+		o.Line("not in the file, and kept: %s/%s", kept.Kind, kept.Name)
 	}
 	o.Warnings(plan.Warnings)
 	for _, w := range plan.Widens {

@@ -85,8 +85,8 @@ func certificateAdd(c *command.Call) (err error) {
 		}
 	}
 	in := api.CertificateFiles{Certificate: files[0], Key: files[1], Force: c.CLI.Bool("force")}
-	x, err := command.RequestGuarded(c, func(ctx context.Context, consent api.Option) (api.DoorCertificate, error) {
-		return c.API.AddCertificate(ctx, in, consent)
+	x, err := command.Request(c, func(ctx context.Context) (api.DoorCertificate, error) {
+		return c.API.AddCertificate(ctx, in)
 	})
 	if err != nil {
 		return err

@@ -266,8 +266,8 @@ func nodeState(c *command.Call, set stateFunc) error {
 	change := api.StateChange{
 		Reason: c.CLI.String("reason"), Deadline: api.Duration(c.CLI.Duration("deadline")), AbandonWork: c.CLI.Bool("abandon-work"),
 	}
-	n, err := command.RequestGuarded(c, func(ctx context.Context, consent api.Option) (api.Node, error) {
-		return set(ctx, name, change, consent)
+	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) {
+		return set(ctx, name, change)
 	})
 	if err != nil {
 		return err
@@ -326,9 +326,7 @@ func nodeRemove(c *command.Call) error {
 
 // RemoveNode removes a node once other nodes have its files. It reads the flags --abandon-files and --force.
 func RemoveNode(c *command.Call, id peer.ID) error {
-	return c.KeepingFiles(func(files api.Option) error {
-		return c.Do(func(ctx context.Context) error { return c.API.RemoveNode(ctx, string(id), c.CLI.Bool("force"), files) })
-	})
+	return c.Do(func(ctx context.Context) error { return c.API.RemoveNode(ctx, string(id), c.CLI.Bool("force")) })
 }
 
 // onlyForwards reports whether all engines of a node are servers without an agent.

@@ -111,8 +111,8 @@ func settingSet(c *command.Call) error {
 }
 
 func settingSetTo(c *command.Call, value string) error {
-	return settingWrite(c, func(ctx context.Context, widen api.Option) (api.Setting, error) {
-		return c.API.SetSetting(ctx, c.Arg(0), value, widen)
+	return settingWrite(c, func(ctx context.Context) (api.Setting, error) {
+		return c.API.SetSetting(ctx, c.Arg(0), value)
 	})
 }
 
@@ -128,13 +128,13 @@ func settingFile(c *command.Call, file string) (string, error) {
 }
 
 func settingUnset(c *command.Call) error {
-	return settingWrite(c, func(ctx context.Context, widen api.Option) (api.Setting, error) {
-		return c.API.UnsetSetting(ctx, c.Arg(0), widen)
+	return settingWrite(c, func(ctx context.Context) (api.Setting, error) {
+		return c.API.UnsetSetting(ctx, c.Arg(0))
 	})
 }
 
-func settingWrite(c *command.Call, write func(context.Context, api.Option) (api.Setting, error)) error {
-	s, err := command.RequestGuarded(c, write)
+func settingWrite(c *command.Call, write func(context.Context) (api.Setting, error)) error {
+	s, err := command.Request(c, write)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func settingImport(c *command.Call) error {
 			return c.API.ExportSettings(ctx, false, opts...)
 		}
 	}
-	out, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.Settings, error) { return send(ctx, s, widen) })
+	out, err := command.Request(c, func(ctx context.Context) (api.Settings, error) { return send(ctx, s) })
 	if err != nil {
 		return err
 	}

@@ -62,11 +62,7 @@ func setNode(c *command.Call, u api.NodeUpdate, e tagEdit) (n api.Node, err erro
 		}
 	}
 
-	err = c.KeepingFiles(func(files api.Option) error {
-		n, err = command.Request(c, func(ctx context.Context) (api.Node, error) { return updateNode(ctx, c.API, c.Arg(0), u, e, files) })
-		return err
-	})
-	return n, err
+	return command.Request(c, func(ctx context.Context) (api.Node, error) { return updateNode(ctx, c.API, c.Arg(0), u, e) })
 }
 
 func announceTags(c *command.Call, u api.NodeUpdate, e tagEdit) error {
@@ -81,9 +77,9 @@ func announceTags(c *command.Call, u api.NodeUpdate, e tagEdit) error {
 }
 
 // updateNode applies u and e as one change. If the node changes after its tags were read, it starts over, until ctx ends.
-func updateNode(ctx context.Context, client *api.Client, name string, u api.NodeUpdate, e tagEdit, files api.Option) (api.Node, error) {
+func updateNode(ctx context.Context, client *api.Client, name string, u api.NodeUpdate, e tagEdit) (api.Node, error) {
 	if e.empty() {
-		return client.UpdateNode(ctx, name, u, files)
+		return client.UpdateNode(ctx, name, u)
 	}
 	for {
 		n, err := client.Node(ctx, name)
@@ -91,7 +87,7 @@ func updateNode(ctx context.Context, client *api.Client, name string, u api.Node
 			return n, err
 		}
 		u.Tags = new(e.apply(n.Tags))
-		n, err = client.UpdateNode(ctx, string(n.ID), u, api.IfMatch(n.Etag), files)
+		n, err = client.UpdateNode(ctx, string(n.ID), u, api.IfMatch(n.Etag))
 		if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodePrecondition {
 			return n, err
 		}

@@ -232,6 +232,9 @@ type Call struct {
 	Undo []func()
 
 	missing *atomic.Pointer[[]api.Ref] // the nodes that the last incomplete list has omitted; nil unless the command only reads
+
+	confirmed   api.Consent // see Confirmed
+	isConfirmed bool
 }
 
 // Reconnect looks for the local agent again, whose socket may have appeared since. It keeps the client if that fails.
@@ -250,12 +253,13 @@ func (c *Call) withTimeout() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.Ctx, c.CLI.Duration("timeout"))
 }
 
-// Request makes one API request, limited by --timeout.
+// Request makes one API request, limited by --timeout. If that is a change, it is guarded, so f may be called again; see Guarded.
 func Request[T any](c *Call, f func(context.Context) (T, error)) (T, error) {
-	ctx, cancel := c.withTimeout()
-	defer cancel()
-
-	out, err := f(ctx)
+	out, err := Guarded(c, func(ctx context.Context) (T, error) {
+		ctx, cancel := context.WithTimeout(ctx, c.CLI.Duration("timeout"))
+		defer cancel()
+		return f(ctx)
+	})
 	if l, ok := any(out).(interface{ Omitted() []api.Ref }); ok && c.missing != nil && len(l.Omitted()) > 0 {
 		c.missing.Store(new(l.Omitted()))
 	}
@@ -264,9 +268,8 @@ func Request[T any](c *Call, f func(context.Context) (T, error)) (T, error) {
 
 // Do makes one API request that has no result, limited by --timeout.
 func (c *Call) Do(f func(context.Context) error) error {
-	ctx, cancel := c.withTimeout()
-	defer cancel()
-	return f(ctx)
+	_, err := Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, f(ctx) })
+	return err
 }
 
 // Invoke calls a client method that has no arguments, limited by --timeout.

@@ -1,16 +1,12 @@
 package command
 
 import (
-	"errors"
-	"fmt"
-
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/cmd/usher/internal/output"
 )
 
-// AbandonFilesFlag returns --abandon-files, which KeepingFiles reads.
+// AbandonFilesFlag returns --abandon-files, which Guarded reads.
 func AbandonFilesFlag() cli.Flag {
 	return BoolFlag("abandon-files", "go ahead even if that takes files out of the cluster that no remaining node has")
 }
@@ -25,7 +21,7 @@ func (c *Call) AnnounceRemoval(node string, spec api.RemovalSpec) error {
 	preview, _ := c.API.PreviewRemoval(ctx, node, spec)
 
 	for _, text := range preview.Warnings {
-		c.Warn("%s", text)
+		c.caution(api.Caution{Text: text})
 	}
 	return c.AnnounceFiles(preview.Files)
 }
@@ -47,7 +43,7 @@ func (c *Call) AnnounceFiles(all []api.SoleFiles) (refusal error) {
 		switch {
 		case c.abandonsFiles(), f.Outlook == api.OutlookDown:
 			c.Warn("%s", f.Text)
-		case f.Outlook == api.OutlookPending: // KeepingFiles shows the progress.
+		case f.Outlook == api.OutlookPending: // Guarded shows the progress.
 		case refusal == nil:
 			refusal = Failed(f.Advice(), "%s", f.Text)
 		default:
@@ -55,36 +51,4 @@ func (c *Call) AnnounceFiles(all []api.SoleFiles) (refusal error) {
 		}
 	}
 	return refusal
-}
-
-// KeepingFiles makes a change that may take a replica out of a library. write must send its option with the request. While other nodes
-// are still getting the replica's files, KeepingFiles shows the progress and repeats the request.
-func (c *Call) KeepingFiles(write func(api.Option) error) error {
-	files := api.OnlyCopies("")
-	if c.abandonsFiles() {
-		files = api.OnlyCopies(api.FilesAbandon)
-	}
-
-	waited := false
-	err := c.PollUntil(func(g *Progress) (bool, error) {
-		err := write(files)
-		p, ok := errors.AsType[*api.Problem](err)
-		if !ok || p.Code != api.CodeFilesPending {
-			return true, err
-		}
-
-		if !waited {
-			fmt.Fprintln(c.Stderr, "waiting until other nodes have the files; stop any program that keeps writing them on the node; "+
-				"usher library status NAME shows other delays, and --abandon-files does not wait")
-		}
-		waited = true
-		files = api.OnlyCopies(api.FilesKeep) // A node that fails during the wait may come back, so it must not be removed as dead.
-		g.Show("%s", output.Printable(p.Detail))
-		return false, nil
-	})
-
-	if waited {
-		return ExplainInterrupt(err, "the files are still being copied", "run the command again")
-	}
-	return err
 }

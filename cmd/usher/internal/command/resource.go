@@ -46,8 +46,8 @@ func (n Resource[T, S]) Show() error {
 
 // Add creates a resource. It fails if the name is taken.
 func (n Resource[T, S]) Add(name string, spec S) (T, error) {
-	one, err := RequestGuarded(n.Call, func(ctx context.Context, widen api.Option) (T, error) {
-		return n.put(ctx, name, spec, api.IfAbsent(), widen)
+	one, err := Request(n.Call, func(ctx context.Context) (T, error) {
+		return n.put(ctx, name, spec, api.IfAbsent())
 	})
 	if IsCode(err, api.CodePrecondition) {
 		return one, Failed("change it with usher "+n.noun+" set "+name+", or choose another name",
@@ -65,13 +65,7 @@ func (n Resource[T, S]) Set(name, etag string, spec S, change func(*Call, *S) er
 		return err
 	}
 
-	var one T
-	err := n.KeepingFiles(func(files api.Option) (err error) {
-		one, err = RequestGuarded(n.Call, func(ctx context.Context, widen api.Option) (T, error) {
-			return n.put(ctx, name, spec, api.IfMatch(etag), widen, files)
-		})
-		return err
-	})
+	one, err := Request(n.Call, func(ctx context.Context) (T, error) { return n.put(ctx, name, spec, api.IfMatch(etag)) })
 	if err != nil {
 		return err
 	}
@@ -80,9 +74,7 @@ func (n Resource[T, S]) Set(name, etag string, spec S, change func(*Call, *S) er
 
 // Delete removes a resource. It fails if the resource no longer has the given ETag.
 func (n Resource[T, S]) Delete(name, etag string, one T) error {
-	_, err := RequestGuarded(n.Call, func(ctx context.Context, widen api.Option) (struct{}, error) {
-		return struct{}{}, n.remove(ctx, name, api.IfMatch(etag), widen)
-	})
+	err := n.Do(func(ctx context.Context) error { return n.remove(ctx, name, api.IfMatch(etag)) })
 	if err != nil {
 		return err
 	}

@@ -52,13 +52,11 @@ func DeployDir(c *command.Call, dir, app string, describe func(files, dirs []str
 	if c.API.SettleDeployment(c.Ctx, app) {
 		fmt.Fprintln(c.Stderr, "undid the failed deployment first, so that a rollback skips it")
 	}
-	// ConfirmDiscard supplies a context without --timeout, because copying to other nodes may take longer.
-	done, err := command.RequestGuarded(c, func(_ context.Context, consent api.Option) (api.Published, error) {
-		return ConfirmDiscard(c, func(ctx context.Context) (api.Published, error) {
-			m := newMeter(c.Program, "copying to other nodes:", len(content), 0)
-			defer m.done()
-			return c.API.DeployAppWith(ctx, app, content, m.set, consent)
-		})
+	// This has no --timeout, because copying to other nodes may take longer.
+	done, err := command.Guarded(c, func(ctx context.Context) (api.Published, error) {
+		m := newMeter(c.Program, "copying to other nodes:", len(content), 0)
+		defer m.done()
+		return c.API.DeployApp(ctx, app, content, m.set)
 	})
 	return done, command.ExplainInterrupt(err, "either all files were deployed, or none", "usher app list shows the last deployment")
 }

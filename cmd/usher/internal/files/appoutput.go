@@ -1,8 +1,6 @@
 package files
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -17,24 +15,6 @@ import (
 )
 
 // This file protects the output of an app's script, which is the only history if the script is incremental.
-
-// ConfirmDiscard makes a change of files. If the API reports that an incremental script would lose its output, it asks, and repeats
-// the change.
-func ConfirmDiscard(c *command.Call, change func(context.Context) (api.Published, error)) (api.Published, error) {
-	done, err := change(c.Ctx)
-	p, ok := errors.AsType[*api.Problem](err)
-	if !ok || p.Code != api.CodeDiscardsOutput {
-		return done, err
-	}
-
-	if err := c.Confirm("%s. Continue", p.Detail); err != nil {
-		return done, err
-	}
-	if c.CLI.Bool("yes") {
-		c.Warn("%s", p.Detail)
-	}
-	return change(api.DiscardingOutput(c.Ctx))
-}
 
 // spareOutputs keeps the upload of a directory from deleting the output of an app's script, which no directory is expected to have.
 // It also keeps a downloaded copy from replacing the output of an incremental script.

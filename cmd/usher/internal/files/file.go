@@ -312,7 +312,7 @@ func changeFiles(c *command.Call, library string, changes []api.FileChange) (api
 		return c.API.ChangeFiles(ctx, library, changes, m.set)
 	}
 
-	done, err := ConfirmDiscard(c, send)
+	done, err := command.Guarded(c, send)
 	if c.Ctx.Err() != nil {
 		return done, command.Failed("usher file list "+library+" shows whether they did",
 			"interrupted while the changes were being committed: either all of them took effect, or none")

@@ -67,7 +67,10 @@ func (s *starter) setUpDomain(c *cli.Context) error {
 		return err
 	}
 	defer client.Close()
-	call, d := &command.Call{Program: s.Program, CLI: c, API: client, Ctx: ctx}, s.domain
+
+	// The cluster is new and has no users, and the instructions say who can open the apps.
+	call := (&command.Call{Program: s.Program, CLI: c, API: client, Ctx: ctx}).Confirmed(api.CodeNeedsConsent, api.CodeWidensAccess)
+	d := s.domain
 	existing := []string{"the cluster"}
 	for _, part := range []struct {
 		name   string
@@ -113,7 +116,7 @@ func (d *domain) createApplication(c *command.Call) error {
 	presets.Move(api.ApplicationSpec{}, &spec, appsEngine)
 	spec.Settings = sessions.WithHTTPS(spec.Settings)
 	_, err := command.Request(c, func(ctx context.Context) (api.Application, error) {
-		return c.API.PutApplication(ctx, appsEngine, spec, api.IfAbsent(), api.Widen(api.WidenAllow))
+		return c.API.PutApplication(ctx, appsEngine, spec, api.IfAbsent())
 	})
 	return err
 }

@@ -81,9 +81,7 @@ func importSense(c *command.Call) error {
 	out.Left = append(out.Left, left...)
 	if !out.DryRun {
 		for i, ch := range out.Changes {
-			if _, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
-				return struct{}{}, senseChange(ctx, c, ch, widen)
-			}); err != nil {
+			if err := c.Do(func(ctx context.Context) error { return senseChange(ctx, c, ch) }); err != nil {
 				return fmt.Errorf("%d of %s applied (run the command again to continue); %s %s: %w", i,
 					output.Plural(len(out.Changes), "change"), ch.What, ch.Name, err)
 			}
@@ -146,15 +144,15 @@ func senseState(c *command.Call) (qliksense.State, error) {
 	return s, nil
 }
 
-func senseChange(ctx context.Context, c *command.Call, ch qliksense.Change, widen api.Option) error {
+func senseChange(ctx context.Context, c *command.Call, ch qliksense.Change) error {
 	var err error
 	switch {
 	case ch.Application != nil:
-		_, err = c.API.PutApplication(ctx, ch.Name, *ch.Application, widen)
+		_, err = c.API.PutApplication(ctx, ch.Name, *ch.Application)
 	case ch.Provider != nil:
 		_, err = c.API.PutProvider(ctx, ch.Name, *ch.Provider, api.IfAbsent())
 	case ch.Rule != nil:
-		_, err = c.API.PutRule(ctx, ch.Name, *ch.Rule, widen)
+		_, err = c.API.PutRule(ctx, ch.Name, *ch.Rule)
 	}
 	return err
 }

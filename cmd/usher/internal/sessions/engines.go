@@ -2,9 +2,7 @@ package sessions
 
 import (
 	"cmp"
-	"context"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -151,8 +149,7 @@ func readAuthorities(path string) (string, error) {
 	return value, nil
 }
 
-// storeApplication applies --https to spec, and calls store with a resource whose changes accept what the user has agreed to. If the
-// change would exceed the license, it asks, and calls store again.
+// storeApplication applies --https to spec, and calls store with a resource that waits for the certificates before it prints.
 func storeApplication(c *command.Call, spec api.ApplicationSpec,
 	store func(applicationResource, api.ApplicationSpec, applicationPrinter) error,
 ) error {
@@ -168,27 +165,7 @@ func storeApplication(c *command.Call, spec api.ApplicationSpec,
 		a.EngineChecks = stored.EngineChecks
 		return applicationStored(c, a)
 	}
-	var accepted []api.Code
-	if c.CLI.Bool("force") {
-		accepted = append(accepted, api.CodeEngineUnreachable)
-	}
-	put := func(ctx context.Context, name string, s api.ApplicationSpec, opts ...api.Option) (api.Application, error) {
-		return c.API.PutApplication(ctx, name, s, append(opts, api.Accept(accepted...))...)
-	}
-	all := command.NewResource(c, "application", c.API.Application, put, c.API.RemoveApplication, show)
-	err = store(all, spec, show)
-	switch p, ok := errors.AsType[*api.Problem](err); {
-	case ok && p.Code == api.CodeEngineUnreachable:
-		return command.Failed("nothing was changed; start the engine or correct the command, or add --force to store it anyway", "%s", p.Detail)
-	case ok && p.Code == api.CodeExceedsLicense:
-		fmt.Fprintln(c.Stderr, "warning: "+output.Printable(p.Detail))
-		if err := c.Confirm("this change exceeds the license: apply it anyway"); err != nil {
-			return err
-		}
-		accepted = append(accepted, api.CodeExceedsLicense)
-		return store(all, spec, show)
-	}
-	return err
+	return store(command.NewResource(c, "application", c.API.Application, c.API.PutApplication, c.API.RemoveApplication, show), spec, show)
 }
 
 // applicationStored prints an application that has just been stored. If it has new engines, it waits for their first probes, and ends

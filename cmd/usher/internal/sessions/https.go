@@ -138,10 +138,3 @@ func (h *HTTPS) forSignIn(a api.Application) (_ api.Application, err error) {
 		return c.API.PutApplication(ctx, a.Name, a.ApplicationSpec, api.IfMatch(a.Etag))
 	})
 }
-
-// WarnIfOpen warns if anyone can use an application.
-func WarnIfOpen(c *command.Call, name string) {
-	if applicationStatuses(c)[name].Access == "open" {
-		fmt.Fprintf(c.Stderr, "warning: anyone who reaches the doors can use %s until you set up sign-in (usher provider --help)\n", name)
-	}
-}

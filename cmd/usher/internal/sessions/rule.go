@@ -114,8 +114,8 @@ func ruleAdd(c *command.Call) error {
 		opts = append(opts, api.IfAbsent())
 	}
 	for _, name := range names {
-		r, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.Rule, error) {
-			return c.API.PutRule(ctx, name, spec, append(opts, widen)...)
+		r, err := command.Request(c, func(ctx context.Context) (api.Rule, error) {
+			return c.API.PutRule(ctx, name, spec, opts...)
 		})
 		switch {
 		case err == nil:
@@ -240,9 +240,7 @@ func ruleRemove(c *command.Call) error {
 	if err := c.Confirm("remove rule %s (resource %s, condition %s)", r.Name, r.Resource, output.OneLine(r.Condition)); err != nil {
 		return err
 	}
-	_, err = command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
-		return struct{}{}, c.API.RemoveRule(ctx, r.Name, widen)
-	})
+	err = c.Do(func(ctx context.Context) error { return c.API.RemoveRule(ctx, r.Name) })
 	if err != nil {
 		return err
 	}

@@ -205,8 +205,8 @@ func applyChanges(c *command.Call, changes []change, settings map[string]string)
 		return err
 	}
 	if changes[0].apply == nil {
-		if _, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (api.Settings, error) {
-			return c.API.ImportSettings(ctx, api.Settings{Settings: settings, Reset: true}, widen)
+		if _, err := command.Request(c, func(ctx context.Context) (api.Settings, error) {
+			return c.API.ImportSettings(ctx, api.Settings{Settings: settings, Reset: true})
 		}); err != nil {
 			return err
 		}

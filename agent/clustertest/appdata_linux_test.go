@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -30,6 +31,8 @@ type savingEngine struct {
 
 	unfit   bool   // the app does not start
 	failure string // the error of its last start
+
+	written []string // the folders in which the app has saved files beside its code
 }
 
 func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -45,7 +48,7 @@ func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "documents":
 		json.NewEncoder(w).Encode(engine.DocumentList{Documents: []engine.ListedDocument{{Key: "sales", Discards: true, Error: e.failure}}})
 	case "trial":
-		json.NewEncoder(w).Encode(engine.Trial{State: engine.TrialScanned})
+		json.NewEncoder(w).Encode(engine.Trial{State: engine.TrialScanned, Written: e.written})
 	case "/doc/sales":
 		if e.failure = ""; e.unfit {
 			e.failure = "failed"
@@ -221,7 +224,35 @@ func TestAppLosesItsDataFolderOnlyOnRequest(t *testing.T) {
 		s.equal("a rollback to a version with data: false", s.rollBackTo(2, false), api.CodeDetachesData)
 		s.equal("a rollback to a version without the line", s.rollBackTo(0, false), api.CodeDetachesData)
 		_, newest := s.deployments()
-		s.succeeds(s.sales.RollBackAppTo(t.Context(), "sales", api.RollbackSpec{Revision: newest, Detach: true}, nil))
+		s.succeeds(s.sales.RollBackApp(api.WithConsent(t.Context(), api.Consent{api.CodeDetachesData}), "sales", newest, nil))
+	})
+}
+
+func TestDeploymentSaysWhatHappensToFilesThatAnAppHasSaved(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		s.deploy(s.sales, "sales", `main=two usher-app.yaml={"data":false}`)
+		s.Settle()
+		saver := s.savers[s.Node(2)]
+		saver.mu.Lock()
+		saver.written = []string{"/written"}
+		saver.mu.Unlock()
+
+		for _, tt := range []struct{ files, want string }{
+			{`main=three usher-app.yaml={"data":true}`, "when the app stops: n2: /written"},
+			{`main=three usher-app.yaml={"data":false}`, "[]"},
+			{"main=four", "for which it needs the key data"},
+		} {
+			done, err := s.sales.DeployApp(api.WithConsent(t.Context(), nil), "sales", s.upload(s.sales, tt.files), nil)
+			cautions := api.CautionsOf(err)
+			if done.Cautions != nil {
+				cautions = *done.Cautions
+			}
+			mustAsk := strings.Contains(tt.files, "true")
+			if !strings.Contains(fmt.Sprint(cautions), tt.want) || (err != nil) != mustAsk || mustAsk && cautions[0].Ask != api.AskAlways {
+				t.Errorf("deploying %s: %v with the cautions %v, want %q, and a question: %t", tt.files, err, cautions, tt.want, mustAsk)
+			}
+			s.Settle()
+		}
 	})
 }
 

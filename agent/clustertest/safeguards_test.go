@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"slices"
@@ -39,7 +40,10 @@ const (
 	asksPerson     safeguardOutcome = "asks a person"
 	asksAlways     safeguardOutcome = "asks always"
 	refuses        safeguardOutcome = "refuses"
+	conflicts      safeguardOutcome = "refuses as a conflict"
 	refusesIfAsked safeguardOutcome = "refuses only a caller who takes questions"
+	needsAccept    safeguardOutcome = "refuses unless the request accepts it"
+	asksToWiden    safeguardOutcome = "asks a person about wider access"
 	needsWiden     safeguardOutcome = "refuses as wider access"
 )
 
@@ -72,12 +76,19 @@ var (
 	givenGrant     = []string{grantTo("staff", "wiki", wholeApplication, "group:staff")}
 	givenPathGrant = append(slices.Clip(givenGrant), grantTo("hr", "wiki", `"path": "/hr/*"`, "group:hr"))
 	givenReserved  = []string{serverAs("pay", loopbackServer, byProxy), grantTo("pay", "pay", wholeApplication, "user:ada")}
+	givenAppData   = []string{
+		"PUT /v1/libraries/apps {}", `PUT /v1/libraries/app-data {"mode": "folder", "one_writer": ["*"]}`,
+		"PUT /v1/libraries/apps/content/guests/index.html Hello", "PUT /v1/libraries/app-data/content/guests/list.csv Ada",
+	}
 )
 
 func applicationSafeguards() map[string]safeguardCase {
 	const secondHost = `PUT /v1/applications/wiki {"hosts": ["wiki.internal", "docs.internal"], "engines": ["builtin"], ` +
 		`"settings": {"door.https": "true"}}`
 	const otherHost = `PUT /v1/applications/wiki {"hosts": ["docs.wiki.internal"], "engines": ["builtin"], "settings": {"door.https": "true"}}`
+	const docs = `PUT /v1/applications/docs {"hosts": ["docs.internal"], "engines": ["docs"]`
+	const apps = `PUT /v1/applications/apps {"hosts": ["apps.internal"], "engines": ["apps"]}`
+	const securedApps = `PUT /v1/applications/apps {"hosts": ["apps.wiki.internal"], "engines": ["apps"], "settings": {"door.https": "true"}}`
 	const bypass = "to users whom application pay refuses there"
 	twoNames := []string{serverAs("pay", loopbackServer, byProxy), serverAs("docs", loopbackServer, byProxy)}
 
@@ -86,6 +97,12 @@ func applicationSafeguards() map[string]safeguardCase {
 		"HTTPS ends without sign-in":        {givenHTTPS, wikiWith(""), passesSilently, ""},
 		"HTTPS needs a new root":            {nil, givenHTTPS[0], asksPerson, "browsers will refuse wiki.internal"},
 		"a new host needs another root":     {givenHTTPS, secondHost, asksPerson, "refuse docs.internal until"},
+		"a new application needs a root":    {nil, docs + `, "settings": {"door.https": "true"}}`, asksPerson, "refuse docs.internal until"},
+		"a new application lacks HTTPS":     {givenSignIn, docs + "}", asksPerson, "refuse docs.internal until"},
+		"its host can get no certificate":   {givenSignIn, strings.Replace(docs, ".internal", ".example.com", 1) + "}", warns, "until it has HTTPS"},
+		"the first apps are public":         {nil, apps, asksPerson, "anyone who reaches the doors can use apps"},
+		"the first apps need a sign-in":     {givenSignIn, securedApps, passesSilently, ""},
+		"an engine does not respond":        {nil, strings.Replace(serverAs("pay", loopbackServer, byProxy), "?accept=engine_unreachable", "", 1), needsAccept, "no node can reach"},
 		"the sign-in host is given up":      {givenSignIn, otherHost, warns, "users still sign in at https://wiki.internal"},
 		"the console gets a host":           {givenSignIn, `PUT /v1/settings/api.host {"value": "usher.wiki.internal"}`, warns, "--url https://usher."},
 		"a removal deletes grants":          {givenPathGrant, "DELETE /v1/applications/wiki", warns, "does not have them: hr, staff"},
@@ -103,23 +120,32 @@ func applicationSafeguards() map[string]safeguardCase {
 }
 
 func grantSafeguards() map[string]safeguardCase {
+	givenPublic := []string{grantTo("all", "wiki", wholeApplication, "anyone")}
 	const list, expression = `"path": "/hr/*, /pay/*"`, `"path": "/(fin|legal)/*"`
 	return map[string]safeguardCase{
-		"a new pattern is a list":         {givenGrant, grantTo("hr", "wiki", list, "group:hr"), refuses, "looks like a list"},
-		"a stored pattern becomes a list": {givenPathGrant, grantTo("hr", "wiki", list, "group:hr"), refuses, "looks like a list"},
-		"a pattern is an expression":      {givenGrant, grantTo("hr", "wiki", expression, "group:hr"), refuses, "regular expression"},
-		"wildcards stand in for syntax":   {givenGrant, grantTo("hr", "wiki", `"path": "/?a?b?/*"`, "group:hr"), passesSilently, ""},
-		"a pattern has a query":           {givenGrant, grantTo("hr", "wiki", `"path": "/page?title=Pay"`, "group:hr"), refusesIfAsked, "match no request"},
-		"a document is a key":             {givenGrant, grantTo("hr", "wiki", `"document": "wiki:pay"`, "group:hr"), refusesIfAsked, "the document pay"},
-		"the application is omitted":      {nil, grantTo("hr", "", `"document": "pay"`, "group:hr"), refuses, "one of: wiki"},
-		"the users are a list":            {givenGrant, grantTo("hr", "wiki", wholeApplication, "group:hr,group:pay"), asksPerson, "is one name"},
-		"the first grant locks users out": {givenSignIn, givenGrant[0], asksAlways, "denies access to everyone except group:staff"},
-		"it comes before a sign-in":       {nil, givenGrant[0], asksAlways, "locks everyone out"},
-		"it is for one document":          {givenSignIn, grantTo("a", "wiki", `"document": "a"`, "group:a"), asksAlways, "no one can open other documents"},
-		"it is for one path":              {givenSignIn, grantTo("a", "wiki", `"path": "/a/*"`, "group:a"), asksAlways, "everything else is closed"},
-		"it is for a public path":         {givenSignIn, grantTo("a", "wiki", `"path": "/a"`, "anyone"), asksAlways, "at all addresses except /a"},
-		"a pattern has a fragment":        {givenGrant, grantTo("hr", "wiki", `"path": "/#/pay/*"`, "group:hr"), refusesIfAsked, "the fragment"},
-		"a grant is removed":              {givenGrant, "DELETE /v1/grants/staff", passesSilently, ""},
+		"a new pattern is a list":                 {givenGrant, grantTo("hr", "wiki", list, "group:hr"), refuses, "looks like a list"},
+		"a stored pattern becomes a list":         {givenPathGrant, grantTo("hr", "wiki", list, "group:hr"), refuses, "looks like a list"},
+		"a pattern is an expression":              {givenGrant, grantTo("hr", "wiki", expression, "group:hr"), refuses, "regular expression"},
+		"wildcards stand in for syntax":           {givenGrant, grantTo("hr", "wiki", `"path": "/?a?b?/*"`, "group:hr"), passesSilently, ""},
+		"a pattern has a query":                   {givenGrant, grantTo("hr", "wiki", `"path": "/page?title=Pay"`, "group:hr"), refusesIfAsked, "match no request"},
+		"a document is a key":                     {givenGrant, grantTo("hr", "wiki", `"document": "wiki:pay"`, "group:hr"), refusesIfAsked, "the document pay"},
+		"the application is omitted":              {nil, grantTo("hr", "", `"document": "pay"`, "group:hr"), refuses, "one of: wiki"},
+		"the users are a list":                    {givenGrant, grantTo("hr", "wiki", wholeApplication, "group:hr,group:pay"), asksPerson, "is one name"},
+		"the first grant locks users out":         {givenSignIn, givenGrant[0], asksAlways, "denies access to everyone except group:staff"},
+		"it comes before a sign-in":               {nil, givenGrant[0], asksAlways, "locks everyone out"},
+		"it is for one document":                  {givenSignIn, grantTo("a", "wiki", `"document": "a"`, "group:a"), asksAlways, "no one can open other documents"},
+		"it is for one path":                      {givenSignIn, grantTo("a", "wiki", `"path": "/a/*"`, "group:a"), asksAlways, "everything else is closed"},
+		"it is for a public path":                 {givenSignIn, grantTo("a", "wiki", `"path": "/a"`, "anyone"), asksAlways, "at all addresses except /a"},
+		"a pattern has a fragment":                {givenGrant, grantTo("hr", "wiki", `"path": "/#/pay/*"`, "group:hr"), refusesIfAsked, "the fragment"},
+		"a path ends in a slash":                  {givenGrant, grantTo("hr", "wiki", `"path": "/hr/"`, "group:hr"), refuses, "/hr/* for the folder and everything in it, or /hr for"},
+		"a path is the root":                      {givenGrant, grantTo("hr", "wiki", `"path": "/"`, "group:hr"), passesSilently, ""},
+		"a grant names the unused default":        {nil, grantTo("hr", "default", `"document": "pay"`, "group:hr"), refuses, "one of: wiki"},
+		"anyone gets the application":             {givenGrant, grantTo("all", "wiki", wholeApplication, "anyone"), asksToWiden, "not signed in"},
+		"anyone gets all its paths":               {givenGrant, grantTo("all", "wiki", `"path": "/*"`, "anyone"), asksToWiden, "not signed in"},
+		"anyone gets one path":                    {givenGrant, grantTo("all", "wiki", `"path": "/health"`, "anyone"), passesSilently, ""},
+		"anyone has it already":                   {givenPublic, grantTo("more", "wiki", wholeApplication, "anyone"), passesSilently, ""},
+		"a grant opens what another one reserves": {slices.Concat(givenSignIn, givenPathGrant), grantTo("all", "wiki", `"path": "/h*"`, "group:all"), asksToWiden, "reserves"},
+		"a grant is removed":                      {givenGrant, "DELETE /v1/grants/staff", passesSilently, ""},
 
 		"a token goes to the unused default":  {nil, `POST /v1/user-tokens {"user": "ada"}`, warns, "one of: wiki"},
 		"a rule goes to the unused default":   {nil, `PUT /v1/rules/pay {"resource": "pay", "condition": "false"}`, warns, "as in wiki:pay"},
@@ -162,17 +188,30 @@ func userSafeguards() map[string]safeguardCase {
 func otherSafeguards() map[string]safeguardCase {
 	givenProviders := append(slices.Clip(givenSignIn), `PUT /v1/providers/own {"kind": "local"}`)
 	givenLicense := []string{`PUT /v1/license {"text": "NUMBER_OF_CLUSTER_NODES;3\n"}`, `PUT /v1/settings/license.required {"value": "true"}`}
+	corpFor := func(who string) string {
+		return fmt.Sprintf(`PUT /v1/providers/corp {"issuer": "https://id.example", "client_id": "usher", "allow": [%q]}`, who)
+	}
+	givenStaffOnly := []string{corpFor("group:staff"), `PUT /v1/settings/sign_in.provider {"value": "corp"}`}
+	givenTaggedTask := []string{`PATCH /v1/nodes/n1 {"tags": ["big"]}`, `PUT /v1/tasks/load {"http": {"url": "https://hooks.example"}, "every": "1h", "tag": "big"}`}
 	givenShare := []string{`PUT /v1/libraries/share {"mode": "folder"}`}
 
 	return map[string]safeguardCase{
-		"the sign-in host may be mistyped": {givenSignIn, `POST /v1/providers/local/use {"url": "https://lgoin.wiki.internal"}`, asksPerson, "mistyped"},
-		"the sign-in host stays":           {givenSignIn, `POST /v1/providers/local/use {"url": "https://wiki.internal"}`, passesSilently, ""},
-		"another provider is used":         {givenProviders, "POST /v1/providers/own/use {}", asksPerson, "signs everyone out"},
-		"the last node is drained":         {nil, "POST /v1/nodes/n1/drain {}", warns, "until one is active: wiki"},
-		"it is put on standby":             {nil, "POST /v1/nodes/n1/standby {}", warns, "until one is active: wiki"},
-		"the last engine is drained":       {nil, "POST /v1/engines/n1/builtin/drain {}", warns, "until one is active: wiki"},
-		"a required license is removed":    {givenLicense, "DELETE /v1/license", warns, "new sessions will be refused"},
-		"a program joins the group":        {givenShare, `PUT /v1/tasks/load {"program": "load", "every": "1h"}`, warns, "shares one node"},
+		"the sign-in host may be mistyped":   {givenSignIn, `POST /v1/providers/local/use {"url": "https://lgoin.wiki.internal"}`, asksPerson, "mistyped"},
+		"the sign-in host stays":             {givenSignIn, `POST /v1/providers/local/use {"url": "https://wiki.internal"}`, passesSilently, ""},
+		"another provider is used":           {givenProviders, "POST /v1/providers/own/use {}", asksToWiden, "signs everyone out"},
+		"the last node is drained":           {nil, "POST /v1/nodes/n1/drain {}", warns, "until one is active: wiki"},
+		"it is put on standby":               {nil, "POST /v1/nodes/n1/standby {}", warns, "until one is active: wiki"},
+		"the last engine is drained":         {nil, "POST /v1/engines/n1/builtin/drain {}", warns, "until one is active: wiki"},
+		"a required license is removed":      {givenLicense, "DELETE /v1/license", warns, "new sessions will be refused"},
+		"a provider's users are a list":      {nil, corpFor("group:a, group:b"), asksPerson, "is one name"},
+		"a provider opens to everybody":      {givenStaffOnly, corpFor("everybody"), asksPerson, "not only group:staff"},
+		"a quota ends the replication":       {givenAppData, `PUT /v1/libraries/app-data {"quota": 1000000}`, conflicts, "what these apps save: guests"},
+		"a pattern ends the replication":     {givenAppData, `PUT /v1/libraries/app-data {"mode": "folder", "one_writer": ["*.db"]}`, conflicts, "guests"},
+		"a quota keeps the replication":      {givenAppData, `PUT /v1/libraries/app-data {"mode": "folder", "one_writer": ["*"], "quota": 1000000}`, passesSilently, ""},
+		"the library of the apps is removed": {givenAppData, "DELETE /v1/libraries/apps", conflicts, "holds these apps: guests"},
+		"a task loses its last node":         {givenTaggedTask, `PATCH /v1/nodes/n1 {"tags": ["small"]}`, asksPerson, "run these tasks: load"},
+		"a library becomes writable":         {[]string{`PUT /v1/tasks/load {"program": "load", "every": "1h"}`}, givenShare[0], warns, "shares one node"},
+		"a program joins the group":          {givenShare, `PUT /v1/tasks/load {"program": "load", "every": "1h"}`, warns, "shares one node"},
 	}
 }
 
@@ -182,6 +221,7 @@ type safeguardAnswer struct {
 	Detail   string
 	Next     any // a task has its due times here
 	Cautions []api.Caution
+	Warnings []string
 }
 
 // sendLine sends a request of a safeguardCase. headers holds names and values in turn.
@@ -221,7 +261,7 @@ func safeguardSite(t *testing.T, given ...string) *Cluster {
 // outcomeOf sends a request with api.HeaderAsk and, if that is refused, without it. It returns everything that the API has said.
 func outcomeOf(c *Cluster, request string) (safeguardOutcome, string) {
 	version := c.Node(1).Agent.View().ConfigurationVersion()
-	asked := sendLine(c, request, api.HeaderAsk, "true")
+	asked := sendLine(c, request, api.HeaderAsk, "true", api.HeaderWiden, api.WidenNever)
 	said := fmt.Sprint(asked)
 	switch {
 	case asked.Code == "" && len(asked.Cautions) == 0:
@@ -239,6 +279,12 @@ func outcomeOf(c *Cluster, request string) (safeguardOutcome, string) {
 		return refuses, said
 	case asked.Code == api.CodeInvalid:
 		return refusesIfAsked, said
+	case asked.Code == api.CodeConflict && plain.Code == api.CodeConflict:
+		return conflicts, said
+	case asked.Code == api.CodeEngineUnreachable && plain.Code == asked.Code:
+		return needsAccept, said
+	case asked.Code == api.CodeWidensAccess && plain.Code == "":
+		return asksToWiden, said
 	case asked.Code == api.CodeWidensAccess && plain.Code == api.CodeWidensAccess:
 		return needsWiden, said
 	case asked.Code != api.CodeNeedsConsent || plain.Code != "" || !slices.Equal(asked.Cautions, plain.Cautions):
@@ -249,20 +295,26 @@ func outcomeOf(c *Cluster, request string) (safeguardOutcome, string) {
 	return asksPerson, said
 }
 
+func allSafeguards() map[string]safeguardCase {
+	all := applicationSafeguards()
+	for _, table := range []map[string]safeguardCase{grantSafeguards(), userSafeguards(), otherSafeguards()} {
+		maps.Copy(all, table)
+	}
+	return all
+}
+
 func TestSafeguards(t *testing.T) {
 	testtier.Cluster(t, "starts a cluster for each case")
-	for _, table := range []map[string]safeguardCase{applicationSafeguards(), grantSafeguards(), userSafeguards(), otherSafeguards()} {
-		for name, tt := range table {
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				synctest.Test(t, func(t *testing.T) {
-					outcome, said := outcomeOf(safeguardSite(t, tt.given...), tt.request)
-					if outcome != tt.outcome || !strings.Contains(said, tt.text) {
-						t.Errorf("the API %s, want that it %s with %q; it said: %s", outcome, tt.outcome, tt.text, said)
-					}
-				})
+	for name, tt := range allSafeguards() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				outcome, said := outcomeOf(safeguardSite(t, tt.given...), tt.request)
+				if outcome != tt.outcome || !strings.Contains(said, tt.text) {
+					t.Errorf("the API %s, want that it %s with %q; it said: %s", outcome, tt.outcome, tt.text, said)
+				}
 			})
-		}
+		})
 	}
 }
 

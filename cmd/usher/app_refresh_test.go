@@ -28,7 +28,7 @@ func wantParts(t *testing.T, got string, parts ...string) {
 
 func TestCommandsAskBeforeAnIncrementalScriptLosesItsOutput(t *testing.T) {
 	dir := writeFiles(t, filepath.Join(t.TempDir(), "sales"), map[string]string{"app.R": "run()"})
-	f, server := newFixture(t), newFakeAPI(t)
+	server := newFakeAPI(t)
 	for route, args := range map[string][]string{
 		"POST /v1/apps/sales/deploy":      {"app", "deploy", dir},
 		"POST /v1/apps/sales/rollback":    {"app", "rollback", "sales"},
@@ -38,9 +38,9 @@ func TestCommandsAskBeforeAnIncrementalScriptLosesItsOutput(t *testing.T) {
 			server.fill()
 			server.on(route, refused(http.StatusConflict, api.CodeDiscardsOutput, "sales would lose its output", ""),
 				api.PublishLine{Published: &api.Published{Files: 1}})
-			return runCommand(t, f, server, append(args, flags...)...)
+			return runCommand(t, newFixture(t), server, append(args, flags...)...)
 		}
-		wantParts(t, run(), "sales would lose its output. Continue?", "add --yes", "!"+api.ParamDiscardOutput)
+		wantParts(t, run(), "warning: sales would lose its output", "add --yes", "!"+api.ParamDiscardOutput)
 		wantParts(t, run("--yes"), api.ParamDiscardOutput, "!add --yes", "warning: sales would lose its output")
 	}
 }
@@ -103,7 +103,7 @@ func TestCommandsSayWhichDataOpenPagesHave(t *testing.T) {
 func TestAppCommandsSayWhatAChangeLoses(t *testing.T) {
 	server := newFakeAPI(t)
 	files := writeFiles(t, t.TempDir(), map[string]string{
-		"pw": "x", "long": "four", "silent/app.R": "run()", "scratch/app.R": "run()", "scratch/usher-app.yaml": "data: false",
+		"pw": "x", "long": "four", "silent/app.R": "run()",
 	})
 	idle := api.App{Name: "sales", Document: "apps:sales", Deployments: []api.Deployment{{}}}
 	inUse := idle
@@ -130,14 +130,13 @@ func TestAppCommandsSayWhatAChangeLoses(t *testing.T) {
 		{"app remove sales --yes", inUse, []string{"deletes the output", "--keep-data keeps", "is removed"}},
 		{"app remove sales --yes", idle, []string{"is removed", "!deletes the output"}},
 		{"app show sales", inUse, []string{"the password is wrong"}},
-		{"app deploy ./silent --name sales", idle, []string{"has saved files beside its code", "has started", "folder is read-only"}},
-		{"app deploy ./scratch --name sales", idle, []string{"!has saved files", "has started"}},
+		{"app deploy ./silent --name sales", idle, []string{"has started", "folder is read-only"}},
 	} {
 		server.fill()
 		server.on("GET /v1/apps/sales", tt.app)
 		server.on("GET /v1/libraries/apps/files", api.List[api.File]{Items: []api.File{{Path: "sales/app.R"}}})
 		server.on("POST /v1/apps/sales/trial",
-			trials(api.Trial{State: api.TrialReady, Written: []string{"/written"}, Folder: api.FolderReadOnly}))
+			trials(api.Trial{State: api.TrialReady, Folder: api.FolderReadOnly}))
 		wantParts(t, runCommand(t, newFixture(t), server, strings.Fields(strings.ReplaceAll(tt.line, "./", files+"/"))...), tt.parts...)
 	}
 }

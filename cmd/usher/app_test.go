@@ -61,7 +61,7 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 	for name, text := range map[string]string{
 		"sales/app.R": "run()", "sales/.git/HEAD": "x", "bad/usher-app.yaml": "keep: many", "pw": "hunter2",
 		"site/index.html": "hello", "two/a.py": "import streamlit", "two/b.py": "import streamlit",
-		"pages/Home.py": "import streamlit", "pages/.Rhistory": "x", "form/app.R": "run()", "form/usher-app.yaml": "data: true",
+		"pages/Home.py": "import streamlit", "pages/.Rhistory": "x",
 	} {
 		name = filepath.Join(dir, name)
 		testkit.OK(t, os.MkdirAll(filepath.Dir(name), 0o700))
@@ -148,12 +148,10 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 	}
 
 	for _, line := range []string{"app rollback sales", "app rollback sales --yes"} {
-		run(line, "POST /v1/apps/sales/rollback", refused(409, api.CodeDetachesData, "", ""), api.PublishLine{Published: &api.Published{Files: 1}})
+		run(line, "POST /v1/apps/sales/rollback", refused(409, api.CodeDetachesData, "the earlier version lacks data: true, says "+line, ""),
+			api.PublishLine{Published: &api.Published{Files: 1}})
 	}
 	run("app rollback sales", trial, trials(ready, api.Trial{State: api.TrialWaiting}), trials(ready))
-
-	written := trials(api.Trial{Written: []string{"/var/lib/usher-apps/app-written/sales/*-3"}})
-	run("app deploy ./form --name sales", trial, written)
 
 	hasPages := api.Trial{State: api.TrialReady, Version: "0a1b2c3d", OlderPages: 2}
 	run(deploy, trial, trials(hasPages, ready, hasPages))

@@ -74,7 +74,7 @@ func applicationSafeguards() []safeguard {
 		console: shows(opened("applications/wiki/delete"), "Delete the application wiki?"),
 		file:    shows(applied("applications: {}", "--prune", "--dry-run"), "- applications/wiki"),
 	}, {
-		name: "anyone can open a new application", from: "sessions.WarnIfOpen sessions.PrintAudience",
+		name: "anyone can open a new application", from: "sessions.PrintAudience",
 		command: shows(script("application add docs --host docs.internal --engines docs"), "who can open application docs: anyone"),
 		console: shows(opened("applications"), "anyone"),
 		file:    shows(applied(`applications: {docs: {hosts: [docs.internal], engine_urls: ["http://127.0.0.1:3000"]}}`), "needs no sign-in"),
@@ -280,24 +280,20 @@ func fileSafeguards() []safeguard {
 		command: ownGuard, file: notFiled,
 		console: because("it uploads only to an app whose page is open, which names its author, and refuses a folder without a program"),
 	}, {
-		name: "a deployment loses the files that an app has saved", from: "apps.confirmNewData console.checkSavedFiles",
-		command: ownGuard, console: ownGuard, file: notFiled,
-	}, {
 		name: "an app's open pages keep a secret that is changed or removed, or end with it",
 		from: "tasks.noteOpenPages tasks.announceRestart tasks.secretSet", command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a renamed app leaves its secrets behind", from: "files.warnOfLeftSecrets", command: ownGuard, console: noForm, file: notFiled,
 	}, {
-		name: "a rollback or a change of files discards an app's data or output", from: "apps.rollback files.ConfirmDiscard",
-		command: ownGuard, console: because("the API refuses it, and the console cannot consent"), file: notFiled,
+		name: "a rollback replaces an app's data", from: "apps.rollback", command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "an app is stopped or removed", from: "apps.remove apps.announceStop", command: ownGuard, console: noForm, file: notFiled,
 	}}
 }
 
 // passOn lists the functions that only show the API's questions and warnings, and pass on consent.
-const passOn = "command.RequestGuarded command.caution command.AnnounceEnding command.AnnounceEndingOf " +
-	"cluster.Apply cluster.settingImport sessions.storeApplication console.askConsent console.showCautions console.withCautions " +
+const passOn = "command.ask command.caution command.AnnounceEnding command.AnnounceEndingOf " +
+	"cluster.Apply cluster.settingImport console.askConsent console.showCautions console.withCautions " +
 	"console.afterSetting console.applyCluster console.planDialog console.importSettings console.addCertificate console.saveGrant " +
 	"console.useProvider console.userSaved "
 
@@ -309,7 +305,7 @@ const notSafeguards = passOn + "sessions.WarnOfDefault access.grantAdd access.ad
 	// These only check the syntax of a field.
 	"console.silence console.putApplicationSettings console.applicationSpec console.headers console.parseLifetime console.rotate " +
 	"console.clean console.number console.drain console.repeatedValues console.taskSpec console.pauseAll console.readUploads " +
-	"console.publishUploads"
+	"console.publishUploads console.serveChange"
 
 func safeguards() []safeguard {
 	return slices.Concat(applicationSafeguards(), accessSafeguards(), nodeSafeguards(), fileSafeguards())

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
@@ -59,12 +60,20 @@ func userOf(v fsm.View, u *fsm.User) api.User {
 	}
 }
 
+// CheckPassword returns a problem for a password that no one could enter in the sign-in form.
+func CheckPassword(text string) error {
+	if len(text) > MaxPassword || strings.ContainsAny(text, "\r\n") {
+		return rest.Invalid(fmt.Sprintf("a password must be one line of at most %d bytes", MaxPassword), "")
+	}
+	return nil
+}
+
 func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
 	row := fsm.User{Name: rest.CanonicalUser(c.Backend().View(), c.Request.PathValue("user")), Groups: in.Groups}
-	switch {
-	case len(in.Password) > MaxPassword:
-		return api.User{}, rest.Invalid(fmt.Sprintf("a password must be at most %d bytes long", MaxPassword), "")
-	case in.Password != "":
+	if err := CheckPassword(in.Password); err != nil {
+		return api.User{}, err
+	}
+	if in.Password != "" {
 		var err error
 		if row.Hash, err = h.HashPassword(c.Ctx, in.Password); err != nil {
 			return api.User{}, err

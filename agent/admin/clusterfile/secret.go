@@ -136,8 +136,8 @@ func (p *planner) passwordHash(ref string, old *fsm.User) (string, error) {
 	switch {
 	case value == "" || old != nil && value == old.Hash:
 		return "", err
-	case len(value) > access.MaxPassword || strings.ContainsAny(value, "\r\n"):
-		return "", fmt.Errorf("a password must be one line of at most %d bytes", access.MaxPassword)
+	case access.CheckPassword(value) != nil:
+		return "", access.CheckPassword(value)
 	case old != nil:
 		if same, err := p.passwords.Check(p.call.Ctx, old.Hash, value); same || err != nil {
 			return "", err

@@ -102,33 +102,6 @@ func TestZipUploadDeploysTheAppsFilesWithinLimits(t *testing.T) {
 	}
 }
 
-func TestZipUploadSaysWhatHappensToSavedFiles(t *testing.T) {
-	for _, c := range []struct {
-		settings, consent, says string
-		deploys                 bool
-	}{
-		{"data: true", "", "They stay for a week in bi1: /written", false},
-		{"data: true", "&leaves_files=yes", "", true},
-		{"data: false", "", "", true},
-		{"title: Shop", "", "for which it needs the key data", true},
-	} {
-		deployed := false
-		f := testCluster().with(fakeAPI{
-			"POST /v1/apps/shop/trial": api.List[api.Trial]{Items: []api.Trial{{Node: ref("bi1"), State: api.TrialReady, Written: []string{"/written"}}}},
-			"POST /v1/apps/shop/deploy": func(*http.Request) any {
-				deployed = true
-				return api.PublishLine{Published: &api.Published{}}
-			},
-		})
-
-		got := visitPage(t, f, http.MethodPost, at("apps", "shop", "upload"), zipForm(t, "app.R=a", "usher-app.yaml="+c.settings)+c.consent)
-		isSilent := got.Code == http.StatusSeeOther
-		if deployed != c.deploys || isSilent != (c.says == "") || !strings.Contains(got.Body.String(), c.says) {
-			t.Errorf("%s%s: deployed is %t, want %t and the text %q in\n%s", c.settings, c.consent, deployed, c.deploys, c.says, got.Body)
-		}
-	}
-}
-
 func TestAppFormsReportAFailedStart(t *testing.T) {
 	f := testCluster().with(fakeAPI{"POST /v1/apps/shop/trial": api.List[api.Trial]{Items: []api.Trial{
 		{Node: ref("bi1"), State: api.TrialReady}, {Node: ref("bi2"), State: api.TrialFailed, Detail: "exit status 1"},

@@ -2,7 +2,7 @@
 //
 // A rule for the configuration is a method of Trial, so it holds for a route and for a cluster file alike. The functions beside those are
 // for other changes, and for what a state does not show, such as a password. The command and the console show their words, and pass on
-// consent. In agent/clustertest, TestSafeguards tries each safeguard, and TestRouteAndFileHaveTheSameRules compares the two ways.
+// consent. In agent/clustertest, TestSafeguards tries each safeguard, and samerules_test.go compares the two ways.
 package safeguard
 
 import (

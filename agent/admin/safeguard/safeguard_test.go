@@ -21,13 +21,13 @@ func expectCaution(t *testing.T, name string, got []api.Caution, want string) {
 
 func TestOnlyProgramsThatAffectPeoplesChangesGetANote(t *testing.T) {
 	libraries := []*fsm.Library{{Name: "output"}, {Name: "share"}}
-	expectCaution(t, "without a writable library", EffectOnPeople(locale.Locale{}, "load", nil, libraries), "")
+	expectCaution(t, "without a writable library", effectOnPeople(locale.Locale{}, "load", nil, libraries), "")
 
 	libraries[1].Mode = fsm.ModeFolder
 	for writes, want := range map[string]string{
 		"": "shares one node", "output/* share/a": "nothing is taken back", "output/*": "", "direct": "", "none": "",
 	} {
-		expectCaution(t, "--writes "+writes, EffectOnPeople(locale.Locale{}, "load", strings.Fields(writes), libraries), want)
+		expectCaution(t, "--writes "+writes, effectOnPeople(locale.Locale{}, "load", strings.Fields(writes), libraries), want)
 	}
 }
 

@@ -173,7 +173,7 @@ func nodeSafeguards() []safeguard {
 		console: shows(submitted("new-join-token", "uses=1", "replace=n1"), "Its replacement does not get these files"),
 		file:    notFiled,
 	}, {
-		name: "a node loses the tag that a library needs", from: "cluster.announceTags", given: onlyCopy,
+		name: "a node loses the tag that a library needs", given: onlyCopy,
 		command: shows(script("node set n1 --tags small"), "only node n1 has", "exit 1"),
 		console: shows(submitted("nodes/n1/edit", "weight=100", "priority=0", "tags=small"), "library share", `type="checkbox"`),
 		file:    shows(applied("nodes: {n1: {tags: [small]}}"), "only node n1 has", "exit 1"),

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -65,7 +66,7 @@ func (v *request) readUploads(w http.ResponseWriter) (url.Values, error) {
 			form.Add("file", strings.ReplaceAll(part.FileName(), "%22", `"`)) // Browsers escape quotes in this way.
 			form.Add("content", sent.Content)
 			form.Add("size", strconv.FormatInt(sent.Size, 10))
-		case part.FormName() == "folder" || part.FormName() == "key":
+		case !slices.Contains([]string{"file", "content", "size"}, part.FormName()): // These three must stay in step.
 			value, err := io.ReadAll(http.MaxBytesReader(nil, part, maxUploadField))
 			if err != nil {
 				return form, &fieldError{"folder", v.T("The path is too long.")}

@@ -29,6 +29,13 @@ func (k Checker) Judge(c *rest.Call, t safeguard.Trial, verdict *safeguard.Verdi
 	lost := k.Check(c, t.Before, t.Commands)
 	verdict.Files = lost.Files
 	verdict.Add(slices.Concat(fileCautions(c, lost.Files), t.Losses(lost.Warnings))...)
+
+	// A caller who gives up files in advance still learns which they are. A file's plan has a field for them.
+	for _, f := range lost.Files {
+		if c.Accepts(api.CodeFilesStranded) && !t.IsFile {
+			verdict.Add(safeguard.Warning(f.Text)...)
+		}
+	}
 	return nil
 }
 

@@ -244,7 +244,7 @@ func nodeSet(c *command.Call) error {
 	if u == (api.NodeUpdate{}) && edit.empty() {
 		return command.Usage("add --weight, --priority, --tags, --add-tag, --remove-tag or --public-name", "there is nothing to set")
 	}
-	n, err := setNode(c, u, edit)
+	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) { return updateNode(ctx, c.API, c.Arg(0), u, edit) })
 	if err != nil {
 		return err
 	}
@@ -293,7 +293,7 @@ func nodeRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.AnnounceRemoval(string(n.ID), api.RemovalSpec{}); err != nil {
+	if err := c.AnnounceRemoval(string(n.ID)); err != nil {
 		return err
 	}
 	if n.Status == peer.StatusAlive {

@@ -54,28 +54,6 @@ func (e tagEdit) apply(tags []string) []string {
 	return slices.Compact(out)
 }
 
-// setNode applies u and e as one change, after saying what the cluster loses if the node loses a tag.
-func setNode(c *command.Call, u api.NodeUpdate, e tagEdit) (n api.Node, err error) {
-	if u.Tags != nil || len(e.remove) > 0 || slices.ContainsFunc(e.add, isSiteTag) {
-		if err := announceTags(c, u, e); err != nil {
-			return n, err
-		}
-	}
-
-	return command.Request(c, func(ctx context.Context) (api.Node, error) { return updateNode(ctx, c.API, c.Arg(0), u, e) })
-}
-
-func announceTags(c *command.Call, u api.NodeUpdate, e tagEdit) error {
-	if u.Tags == nil {
-		n, err := command.InvokeWith(c, c.API.Node, c.Arg(0))
-		if err != nil {
-			return err
-		}
-		u.Tags = new(e.apply(n.Tags))
-	}
-	return c.AnnounceRemoval(c.Arg(0), api.RemovalSpec{Tags: u.Tags})
-}
-
 // updateNode applies u and e as one change. If the node changes after its tags were read, it starts over, until ctx ends.
 func updateNode(ctx context.Context, client *api.Client, name string, u api.NodeUpdate, e tagEdit) (api.Node, error) {
 	if e.empty() {

@@ -248,11 +248,6 @@ func (c *Call) Reconnect() {
 	}
 }
 
-// withTimeout derives a context that expires after --timeout.
-func (c *Call) withTimeout() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(c.Ctx, c.CLI.Duration("timeout"))
-}
-
 // Request makes one API request, limited by --timeout. If that is a change, it is guarded, so f may be called again; see Guarded.
 func Request[T any](c *Call, f func(context.Context) (T, error)) (T, error) {
 	out, err := Guarded(c, func(ctx context.Context) (T, error) {

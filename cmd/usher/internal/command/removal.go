@@ -1,6 +1,8 @@
 package command
 
 import (
+	"context"
+
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -13,26 +15,27 @@ func AbandonFilesFlag() cli.Flag {
 
 func (c *Call) abandonsFiles() bool { return c.CLI.Bool("abandon-files") || c.CLI.Bool("force") }
 
-// AnnounceRemoval says what the cluster loses if a node is removed, or gets other tags. It returns an error if the change will be refused,
-// so that no one confirms it in vain. If the preview fails, the command goes on.
-func (c *Call) AnnounceRemoval(node string, spec api.RemovalSpec) error {
-	ctx, cancel := c.withTimeout()
-	defer cancel()
-	preview, _ := c.API.PreviewRemoval(ctx, node, spec)
+// previewRemoval ignores an error, which the change itself reports.
+func (c *Call) previewRemoval(node string) api.Removal {
+	preview, _ := Request(c, func(ctx context.Context) (api.Removal, error) {
+		return c.API.PreviewRemoval(ctx, node, api.RemovalSpec{})
+	})
+	return preview
+}
 
+// AnnounceRemoval says what the cluster loses if a node is removed. It returns an error if the change will be refused, so that no one
+// confirms it in vain. If the preview fails, the command goes on.
+func (c *Call) AnnounceRemoval(node string) error {
+	preview := c.previewRemoval(node)
 	for _, text := range preview.Warnings {
-		c.caution(api.Caution{Text: text})
+		c.Warn("%s", text)
 	}
 	return c.AnnounceFiles(preview.Files)
 }
 
 // AnnounceReplacement warns of the files that would leave the cluster if another machine replaced a node now.
 func (c *Call) AnnounceReplacement(node string) {
-	ctx, cancel := c.withTimeout()
-	defer cancel()
-	preview, _ := c.API.PreviewRemoval(ctx, node, api.RemovalSpec{}) // The token's creation reports any error.
-
-	for _, f := range preview.Files {
+	for _, f := range c.previewRemoval(node).Files {
 		c.Warn("%s; its replacement does not get them, so before that joins: %s", f.Text, f.Next)
 	}
 }

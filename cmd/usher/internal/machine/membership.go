@@ -318,7 +318,7 @@ func (h *Host) leave(c *command.Call) error {
 		what = " and remove its files in " + cfg.DataDir
 	}
 
-	if err := c.AnnounceRemoval(string(s.Node.ID), api.RemovalSpec{}); err != nil {
+	if err := c.AnnounceRemoval(string(s.Node.ID)); err != nil {
 		return err
 	}
 	if err := c.Confirm("remove node %s from cluster %s permanently%s%s", s.Node.Name, s.Cluster.Name, what,

@@ -157,6 +157,7 @@ func storeApplication(c *command.Call, spec api.ApplicationSpec,
 	if err != nil {
 		return err
 	}
+
 	show := func(c *command.Call, stored api.Application) error {
 		a, err := https.Await(stored)
 		if err != nil {

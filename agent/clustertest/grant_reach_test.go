@@ -144,7 +144,7 @@ func TestGrantPointsOutNamesThatMatchNothing(t *testing.T) {
 			{"*", "", "group:finanse", "group:finanse matches no local user"},
 			{"*", "", "user:Ada", "user:Ada matches no local user; did you mean ada?"},
 			{"Sales", "", "user:ada", "[Sales matches no deployed app]"},
-			{"", "/reports/", "user:ada", "use the path /reports/*"},
+			{"", "/reports", "user:ada", "use the path /reports/*"},
 			{"", "/reports/a.html", "user:ada", "[]"},
 			{"", "/hr.*", "user:ada", "use the path /hr/*"},
 			{"", "/.well-known/*", "user:ada", "[]"},

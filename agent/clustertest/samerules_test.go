@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/url"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -102,6 +103,9 @@ func jsonOf(value any) string {
 	return string(text)
 }
 
+// defaultStart matches the time of a commit as the start of a task. It depends on the election.
+var defaultStart = regexp.MustCompile(`start: "2000-.*`)
+
 func resultOf(c *Cluster, line string) (out editResult) {
 	a := sendLine(c, line, api.HeaderAsk, "true", api.HeaderWiden, api.WidenNever)
 	out.said = fmt.Sprint(a)
@@ -132,6 +136,7 @@ func resultOf(c *Cluster, line string) (out editResult) {
 
 	out.IsRefused = a.Code != ""
 	out.State, _ = exportedObjects(c)
+	out.State = defaultStart.ReplaceAllString(out.State, "start: now")
 	return out
 }
 

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"cmp"
 	"crypto/tls"
 	"encoding/json"
 	"encoding/pem"
@@ -44,7 +45,7 @@ func (e *appsEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "load":
 		report := engine.Report{Version: 1, LoadPermille: new(int), ListTag: "1", Isolation: e.isolation}
 		if !e.silent {
-			report.Apps = &engine.AppsReport{Folder: "/elsewhere/" + e.folder, SecretsTag: e.secrets.Tag, DataFolder: e.data}
+			report.Apps = &engine.AppsReport{Folder: "/elsewhere/" + e.folder, SecretsTag: e.secrets.Tag, DataFolder: cmp.Or(e.data, "/app-data")}
 			report.Apps.ReadOnly = !e.outdated
 			report.Apps.ConfinesSecrets = !e.outdated
 		}

@@ -274,7 +274,8 @@ func New(cfg Config) *Server {
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
 		files.Routes(files.Deps{
 			Files: cfg.Files, ScanApp: sessionDeps.ScanApp, Pauses: cfg.Pauses, DataLibrary: sessionDeps.DataLibrary,
-			RefreshEngine: sessionDeps.RefreshEngine, EnginesKnowReadOnly: sessionDeps.EnginesKnowReadOnly, SavedFolders: sessionDeps.SavedFolders,
+			RefreshEngine: sessionDeps.RefreshEngine, EnginesKnowReadOnly: sessionDeps.EnginesKnowReadOnly,
+			SavedFolders: sessionDeps.SavedFolders,
 		}),
 		access.Routes(accessDeps),
 		clusterfile.Routes(clusterfile.Deps{

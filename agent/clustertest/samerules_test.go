@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -397,7 +398,8 @@ func TestFileIsRefusedWithTheLineToAddUnlessItIsARestore(t *testing.T) {
 				c := safeguardSite(t, tt.given...)
 				file := fmt.Sprintf(tt.file, "")
 				_, err := applyText(c, api.ClusterApply{}, file)
-				if p, _ := err.(*api.Problem); p == nil || !strings.HasPrefix(p.Detail, "line 2: ") || !strings.Contains(p.Next, tt.next) { //nolint:errorlint // not wrapped
+				p, isProblem := errors.AsType[*api.Problem](err)
+				if !isProblem || !strings.HasPrefix(p.Detail, "line 2: ") || !strings.Contains(p.Next, tt.next) {
 					t.Errorf("the file gives %#v, want a refusal of line 2 that names %s", err, tt.next)
 				}
 

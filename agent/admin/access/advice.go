@@ -123,8 +123,8 @@ func (s *site) openFolder(g *fsm.Grant) string {
 	if !slices.ContainsFunc(below, func(at visit) bool { return at.admitsOthers(g) }) {
 		return ""
 	}
-	return fmt.Sprintf("grant %s leaves the pages below %s open to other users; use the path %s/* to reserve them, or %[3]s for this one address",
-		g.Name, g.Path, folder)
+	return fmt.Sprintf("grant %s leaves the pages below %s open to other users; use the path %s/* to reserve them, "+
+		"or %[3]s for this one address", g.Name, g.Path, folder)
 }
 
 // outside returns the entries that name a user whom a grant does not.

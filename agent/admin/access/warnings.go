@@ -114,7 +114,8 @@ func (s *site) unmatchedPattern(g *fsm.Grant) []string {
 
 	isPattern, isFile := strings.ContainsAny(g.Path, "*?"), path.Ext(g.Path) != ""
 	isPublic := slices.Contains(g.To, fsm.ToAnyone) // A webhook or a probe usually is a single address.
-	if g.Path != "" && !isPattern && !isFile && !isPublic && s.openFolder(g) == "" {
+	mayBeFolder := g.Path != "" && !isPattern && !isFile
+	if mayBeFolder && !isPublic && s.openFolder(g) == "" { // An open folder has its own, stronger warning.
 		return []string{fmt.Sprintf("%s matches only this one address, and not the pages below it; for a folder, use the path %s/*",
 			g.Path, strings.TrimSuffix(g.Path, "/"))}
 	}

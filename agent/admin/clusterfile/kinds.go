@@ -220,7 +220,8 @@ func settingOf(v fsm.View, key string) any {
 
 func isAutomaticSetting(v fsm.View, key string) bool {
 	row := v.SettingRow(key)
-	return row == nil || isByUsher(row.By) || key == signInAccess && row.Value == fsm.AccessGranted
+	isByFirstGrant := key == signInAccess && v.Access(nil) == fsm.AccessGranted
+	return row == nil || isByUsher(row.By) || isByFirstGrant
 }
 
 func putSetting(p *planner, key, value string) error {

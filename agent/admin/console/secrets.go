@@ -27,7 +27,8 @@ func missingAgain(form url.Values) string {
 // isLost reports whether the user has filled in a field whose value the returning form cannot keep.
 func (f field) isLost(form url.Values) bool {
 	if sent := form.Get(f.Name); sent != "" {
-		return f.Kind == "password" || f.Kind == "file" || f.Name == addressField && isWebhook(sent)
+		isSecret := f.Kind == "password" || f.Name == addressField && isWebhook(sent)
+		return isSecret || f.Kind == "file"
 	}
 	return slices.Contains(form[againField], f.Name)
 }

@@ -62,8 +62,10 @@ func discardsOutput(app string, isOutput bool) api.Caution {
 		cause = "this deletes or replaces " + fsm.OutputFile
 	}
 	return api.Caution{
-		Kind: api.CodeDiscardsOutput, Ask: api.AskAlways, Text: cause + ", so app " + app + " would lose the output that its script has collected",
-		Next: "nothing was changed; if you want this, confirm it in a current usher command, or add ?" + api.ParamDiscardOutput + " to the request",
+		Kind: api.CodeDiscardsOutput, Ask: api.AskAlways,
+		Text: cause + ", so app " + app + " would lose the output that its script has collected",
+		Next: "nothing was changed; if you want this, confirm it in a current usher command, or add ?" + api.ParamDiscardOutput +
+			" to the request",
 	}
 }
 

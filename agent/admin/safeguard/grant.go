@@ -98,7 +98,8 @@ func (t Trial) firstGrants() (out []api.Caution) {
 		case len(grants) == 1:
 			out = append(out, lockout(t.T("this is the first grant of application %s, %s", name, t.firstGrantEffect(grants[0])))...)
 		default:
-			out = append(out, lockout(t.T("these are the first grants of application %s, so it denies all access that they do not give", name))...)
+			text := t.T("these are the first grants of application %s, so it denies all access that they do not give", name)
+			out = append(out, lockout(text)...)
 		}
 	}
 	return out

@@ -80,7 +80,8 @@ func (t Trial) newRoots() []api.Caution {
 		}
 		hosts = append(hosts, slices.DeleteFunc(a.HostNames(), func(host string) bool {
 			hadHTTPS := old != nil && t.Before.HTTPS(old) && slices.Contains(old.HostNames(), host)
-			return hadHTTPS || !doorcerts.IsPrivateName(host) || t.isCertified(host) || slices.Contains(hosts, host)
+			needsRoot := doorcerts.IsPrivateName(host) && !t.isCertified(host)
+			return hadHTTPS || !needsRoot || slices.Contains(hosts, host)
 		})...)
 	}
 

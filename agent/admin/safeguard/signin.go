@@ -29,7 +29,8 @@ func (t Trial) allowedUsers(p *fsm.Provider) []api.Caution {
 
 	opens := old != nil && !slices.Contains(old.Allow, account.Everybody) && slices.Contains(p.Allow, account.Everybody)
 	if opens && fsm.SignInProvider.In(t.After) == p.Name {
-		out = append(out, question(t.T("this lets every account of provider %s sign in, not only %s", p.Name, excerpt.List(old.Allow, 10, ", ")))...)
+		text := t.T("this lets every account of provider %s sign in, not only %s", p.Name, excerpt.List(old.Allow, 10, ", "))
+		out = append(out, question(text)...)
 	}
 	return out
 }

@@ -13,7 +13,8 @@ import (
 func (t Trial) taskOutput(task *fsm.Task, writes []string) []api.Caution {
 	old := t.Before.Task(task.Name)
 	isKnown := old != nil && old.Action == task.Action && slices.Equal(orZero(t.Before.TaskFiles(task.Name)).Writes, writes)
-	if isKnown || t.IsScoped || task.Action != fsm.ActionExec && len(writes) == 0 {
+	mayWrite := task.Action == fsm.ActionExec || len(writes) > 0
+	if isKnown || !mayWrite || t.IsScoped { // The warning can name a library.
 		return nil
 	}
 	return effectOnPeople(t.Locale, task.Name, writes, t.After.WritableLibraries())

@@ -36,7 +36,8 @@ func (h *handlers) applicationRoutes() []rest.Route {
 			rest.WithTables(tables|fsm.InGrants|fsm.InRules), rest.WithQuery("document", "a name or pattern, as in a grant"),
 			rest.WithQuery("path", "a path or pattern, as in a grant")),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", h.putApplication,
-			rest.WithCondition, rest.WithQuery(rest.ParamAccept, "store it despite these problems: engine_unreachable, exceeds_license, or both")),
+			rest.WithCondition,
+			rest.WithQuery(rest.ParamAccept, "store it despite these problems: engine_unreachable, exceeds_license, or both")),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the "+
 			"default application, but protected engines are closed", removeApplication, rest.WithCondition, rest.WithPreview),
 		rest.InternalRoute(http.MethodPost, tryEnginesPath, "Connect from this node to engine URLs", h.internalTryEngines),

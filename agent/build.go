@@ -214,9 +214,9 @@ func (a *Agent) openScheduler(r *running) (err error) {
 func (a *Agent) buildBackend(r *running) {
 	n, nodes := a.node, a.nodes
 	r.central = &autopilot.Central{Node: n, Store: r.store, Nodes: a.nodes, Ask: a.calls.MoveCentral}
-	newcomers := newcomers{Node: n, door: r.door, certs: a.listeners.doorCerts, ports: r.ports}
+	newcomers := newcomers{Node: n, door: r.door, certs: a.listeners.doorCerts, ports: r.ports, allocator: r.seats}
 	a.registry.MustRegister(newcomers.gauge())
-	r.links = &member.Links{Nodes: nodes, Voters: func() []peer.ID { return r.store.Status().Voters }}
+	r.links = member.NewLinks(nodes, func() []peer.ID { return r.store.Status().Voters }, filepath.Join(a.cfg.DataDir, datadir.BrokenLinks))
 	r.load = &loadReporter{
 		door: r.door, engines: a.engines.All, gossip: r.gossip, machine: a.opts.Machine, refused: newcomers.refused,
 		isSpare: a.isSpareRoute,

@@ -43,7 +43,7 @@ func admitSession(ctx context.Context, v fsm.View, allocator *seats.Allocator, o
 	}
 	var none *seats.Refusal
 	if errors.As(err, &none) {
-		return &session.NoSeat{Text: none.Text, Free: none.Free, Away: none.Unreachable}
+		return &session.NoSeat{Text: none.Text, Free: none.Free, Away: none.Unreachable, Cause: none.Cause}
 	}
 	return err
 }
@@ -102,6 +102,8 @@ type newcomers struct {
 	door  *door.Door
 	certs *certs.Store // the door's certificate files; nil if there are none
 	ports *httpsports.Ports
+
+	allocator *seats.Allocator
 }
 
 func (n newcomers) gauge() prometheus.Collector {
@@ -109,7 +111,7 @@ func (n newcomers) gauge() prometheus.Collector {
 		Name: "usher_agent_new_users_refused",
 		Help: "1 while this node's door refuses all new sessions for at least one application; usher status shows why.",
 	}, func() float64 {
-		if why, _ := n.refused(); why != "" {
+		if why, _ := n.refused(); why != "" && n.View().ExpectsUsers() {
 			return 1
 		}
 		return 0
@@ -149,7 +151,7 @@ func (n newcomers) refusedByCluster() (why string, causes peer.Causes) {
 // seats returns why the license refuses new users, or a zero Cause.
 func (n newcomers) seats() rpc.Cause {
 	v, now := n.View(), fsm.StampOf(n.Now())
-	why := v.NewcomersRefused(now)
+	why := v.NewcomersRefused(now, n.allocator.Refused())
 	if why == "" {
 		return rpc.Cause{}
 	}

@@ -23,7 +23,26 @@ type SeatRequest struct {
 type SeatRefusal struct {
 	Text string // pass it through Reword for display
 	Free Stamp  // the next known time at which a seat becomes free; 0 if unknown
+
+	Cause SeatCause // lets doors explain it in the user's language; it is neither stored nor hashed
 }
+
+// SeatCause is the kind of a SeatRefusal. Agents exchange its values.
+type SeatCause string
+
+// Why a session gets no seat.
+const (
+	SeatsTaken      SeatCause = "taken"      // all that the user could get are in use
+	SeatsForMembers SeatCause = "members"    // the free ones are for groups that the user is not in
+	SeatsNeedSignIn SeatCause = "sign-in"    // the license has none for anonymous users
+	SeatsUnlicensed SeatCause = "unlicensed" // no license grants any now
+	SeatsUnknown    SeatCause = "unknown"    // the node cannot reach the cluster
+	SeatFull        SeatCause = "full"       // the user's own seat has all the sessions that it may have
+	SeatElsewhere   SeatCause = "elsewhere"  // the user's own seat is in use on another machine
+)
+
+// IsOwnSeat reports whether the user has a seat, but cannot use it for another session.
+func (c SeatCause) IsOwnSeat() bool { return c == SeatFull || c == SeatElsewhere }
 
 // seatAllocator decides which seat a session gets, without changing the state. Commands store its decisions, and doors query it in
 // advance through View.SeatFor.
@@ -146,10 +165,11 @@ func (s *seatAllocator) needed() bool { return s.license != nil && s.owned.Seats
 // closed returns why no session can open now even if seats are free, or nil.
 func (s *seatAllocator) closed() *SeatRefusal {
 	if why := s.invalid(); why != nil {
+		why.Cause = SeatsUnlicensed
 		return why
 	}
 	if s.yields() != nil {
-		return &SeatRefusal{Text: "The license of this cluster is in use by another cluster as well."}
+		return &SeatRefusal{Cause: SeatsUnlicensed, Text: "The license of this cluster is in use by another cluster as well."}
 	}
 	return nil
 }
@@ -215,9 +235,9 @@ func (s *seatAllocator) assigns(k SeatKind, q SeatRequest) bool {
 func (s *seatAllocator) useAssignment(a *Assignment, q SeatRequest) (choice, *SeatRefusal) {
 	switch {
 	case a.Open >= MaxAssignmentSessions:
-		return choice{}, &SeatRefusal{Text: fmt.Sprintf("You have %d sessions already. End some of them first.", a.Open)}
+		return choice{}, &SeatRefusal{Cause: SeatFull, Text: fmt.Sprintf("You have %d sessions already. End some of them first.", a.Open)}
 	case a.Kind == SeatNamed && a.Open > 0 && a.Machine != q.Machine && LicenseOneMachine.In(viewOf(s.txn)):
-		return choice{}, &SeatRefusal{Text: "Your seat is in use on another machine. End your sessions there first."}
+		return choice{}, &SeatRefusal{Cause: SeatElsewhere, Text: "Your seat is in use on another machine. End your sessions there first."}
 	}
 	return choice{kind: a.Kind, holder: a}, nil
 }
@@ -283,14 +303,20 @@ func (s *seatAllocator) allTaken(q SeatRequest) *SeatRefusal {
 	switch {
 	case len(taken) > 0:
 	case forMembers:
-		return &SeatRefusal{Text: "The seats of the license that are free are for members of certain groups. If you have joined one just now, sign out and in again."}
+		return &SeatRefusal{
+			Cause: SeatsForMembers,
+			Text:  "The seats of the license that are free are for members of certain groups. If you have joined one just now, sign out and in again.",
+		}
 	case s.owned.Named+s.owned.Document > 0:
-		return &SeatRefusal{Text: "The license of this cluster has seats only for users who have signed in. Sign in first."}
+		return &SeatRefusal{
+			Cause: SeatsNeedSignIn, Text: "The license of this cluster has seats only for users who have signed in. Sign in first.",
+		}
 	default: // none of the currently valid terms grants seats
-		return &SeatRefusal{Text: "The license of this cluster has no seats now."}
+		return &SeatRefusal{Cause: SeatsUnlicensed, Text: "The license of this cluster has no seats now."}
 	}
 	r := &SeatRefusal{
 		Text: "All seats of the license that you could have are taken: " + strings.Join(taken, ", ") + ".", Free: s.nextFree(q),
+		Cause: SeatsTaken,
 	}
 	switch {
 	case r.Free != 0 && s.owned.Session > 0:
@@ -361,7 +387,9 @@ func (v View) SeatsClosed(now Stamp) *SeatRefusal {
 
 // NewcomersRefused returns why every user without a seat would be rejected now. It returns "" if some could get a seat, or if the
 // operator has chosen to admit only the holders of seats. No command calls it, so its result may differ between releases.
-func (v View) NewcomersRefused(now Stamp) string {
+//
+// refused is a request that has recently got no seat, or nil. While it would still get none, free seats that it cannot use are no excuse.
+func (v View) NewcomersRefused(now Stamp, refused *SeatRequest) string {
 	s := seatAllocatorAt(v.txn, max(now, v.now))
 	if why := s.closed(); why != nil {
 		return strings.TrimSuffix(why.Text, ".")
@@ -370,17 +398,25 @@ func (v View) NewcomersRefused(now Stamp) string {
 	if !s.needed() || s.owned.room(SeatSession, &s.count) > 0 || s.owned.room(SeatUsage, &s.count) > 0 {
 		return ""
 	}
+
+	isRefusing := false
+	if refused != nil {
+		_, why := s.choose(*refused)
+		isRefusing = why != nil && !why.Cause.IsOwnSeat()
+	}
 	for l := range each[*SeatLease](v.txn, tableSeatLeases) {
-		if l.Until > s.now && l.Session+l.Usage > 0 {
+		if l.Until > s.now && l.Session+l.Usage > 0 && !isRefusing {
 			return ""
 		}
 	}
 
 	hasSeatsForNames := s.owned.room(SeatNamed, &s.count) > 0 || s.owned.room(SeatDocument, &s.count) > 0
-	if hasSeatsForNames && UserSource.In(v) == SourceNone && v.anonymousUsersNeedSeats() {
+	assigns := LicenseAssign.In(v)
+	refusesAnonymous := isRefusing && refused.User == "" && assigns != "none" // An application may override user.source.
+	if hasSeatsForNames && (UserSource.In(v) == SourceNone || refusesAnonymous) && v.anonymousUsersNeedSeats() {
 		return "the remaining license seats require identified users, but user.source is none"
 	}
-	return s.assignmentsRefused(LicenseAssign.In(v))
+	return s.assignmentsRefused(assigns, isRefusing)
 }
 
 // anonymousUsersNeedSeats reports whether an engine takes seats although its application does not identify its users.
@@ -398,13 +434,16 @@ func (v View) anonymousUsersNeedSeats() bool {
 }
 
 // assignmentsRefused is the part of NewcomersRefused that applies if only named and document seats remain. assigns is license.assign.
-func (s *seatAllocator) assignmentsRefused(assigns string) string {
+func (s *seatAllocator) assignmentsRefused(assigns string, isRefusing bool) string {
 	hasGroups := count(s.txn, tableSeatGroups) > 0
 	hasSeatsForAnyone := s.owned.Session+s.owned.Usage+s.count.Usage > 0
 	for _, k := range []SeatKind{SeatNamed, SeatDocument} {
 		goesToAnyUser := assigns == "both" || assigns == string(k)
 		goesToMembers := k == SeatNamed && hasGroups && !hasSeatsForAnyone // Free seats for members must not hide that the others have run out.
-		if (goesToAnyUser || goesToMembers) && s.owned.room(k, &s.count) > 0 {
+		switch isFree := (goesToAnyUser || goesToMembers) && s.owned.room(k, &s.count) > 0; {
+		case isFree && k == SeatDocument && isRefusing:
+			return "only document seats are free, and the refused users are anonymous or name no document"
+		case isFree:
 			return ""
 		}
 	}

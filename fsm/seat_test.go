@@ -642,7 +642,7 @@ func TestNewcomersAreReportedAsRefusedOnlyIfTheyExpectASeat(t *testing.T) {
 			r.must(command)
 		}
 
-		if got := r.f.View().NewcomersRefused(r.f.View().now); got != c.want {
+		if got := r.f.View().NewcomersRefused(r.f.View().now, nil); got != c.want {
 			t.Errorf("%s: NewcomersRefused() = %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -658,7 +658,7 @@ func TestAnonymousUsersWhoFindNoSessionSeatAreNotAskedToIdentifyThemselves(t *te
 	}})
 	r.must(take(1, "", ""))
 
-	if got, want := r.f.View().NewcomersRefused(r.f.View().now), "all license seats are taken"; got != want {
+	if got, want := r.f.View().NewcomersRefused(r.f.View().now, nil), "all license seats are taken"; got != want {
 		t.Errorf("NewcomersRefused() = %q, want %q", got, want)
 	}
 }
@@ -672,8 +672,41 @@ func TestAnonymousUsersOfASharedEngineAreReportedAsRefused(t *testing.T) {
 		Name: "qv", Hosts: []string{"qv.example"}, Seats: true, EngineURLs: urls, SharedURLs: urls, EngineNames: []string{"qv"},
 	}})
 
-	if got := r.f.View().NewcomersRefused(r.f.View().now); !strings.Contains(got, "require identified users") {
+	if got := r.f.View().NewcomersRefused(r.f.View().now, nil); !strings.Contains(got, "require identified users") {
 		t.Errorf("NewcomersRefused() = %q, want it to say that users must be identified", got)
+	}
+}
+
+func TestFreeSeatsHideNoRefusalOfUsersWhoCannotGetThem(t *testing.T) {
+	named, documents, sessions := Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatDocument, Count: 5}, Term{Kind: SeatSession, Count: 1}
+	ada, byHand := &AssignSeat{Kind: SeatNamed, User: "ada"}, &SetSetting{Key: "license.assign", Value: "none"}
+	ben, anonymous := &SeatRequest{User: "ben"}, &SeatRequest{}
+
+	for _, c := range []struct {
+		name     string
+		terms    []Term
+		commands []Command
+		refused  *SeatRequest
+		want     string
+	}{
+		{"nobody was refused", []Term{named, documents}, []Command{ada}, nil, ""},
+		{"a user names no document", []Term{named, documents}, []Command{ada}, ben, "only document seats are free"},
+		{"that user would get a seat now", []Term{named, documents}, nil, ben, ""},
+		{"signing in would help", []Term{named, documents}, nil, anonymous, ""},
+		{"seats are assigned by hand", []Term{named, documents}, []Command{byHand, ada}, ben, ""},
+		{"another node has leased the last seat", []Term{sessions}, []Command{&LeaseSeats{Node: nodeID(1), Session: 1, For: time.Hour}}, ben, "taken"},
+	} {
+		r := newReplica(t).init()
+		r.upgrade(levelPortal)
+		r.must(&SetSetting{Key: "user.source", Value: SourceHeader})
+		r.license(c.terms...)
+		for _, command := range c.commands {
+			r.must(command)
+		}
+
+		if got := r.f.View().NewcomersRefused(r.f.View().now, c.refused); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%s: NewcomersRefused() = %q, want %q", c.name, got, c.want)
+		}
 	}
 }
 

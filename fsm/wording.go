@@ -148,7 +148,7 @@ var plainPhrases = []string{
 	"The license of this cluster has ended.", "The license of this cluster has expired.",
 	"The seats of the license that are free are for", "The remaining license seats are reserved for",
 	"All seats of the license that you could have are taken", "All license seats available to you are in use",
-	"One is free when somebody leaves", "A seat becomes free when another user leaves",
+	"One is free when somebody leaves", "A seat becomes free up to 15 minutes after another user leaves",
 
 	// Tasks
 	", which there is not", ", which does not exist",

@@ -45,6 +45,30 @@ func (tr *sharedState) replica(t *testing.T) *fsm.FSM {
 	return f
 }
 
+func TestAuditFindsAnActionUnderAllItsNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		c := r.client(n1, r.tok.Admin)
+		_, err := c.Drain(t.Context(), "beta", api.StateChange{})
+		testkit.OK(t, err)
+		_, err = c.Activate(t.Context(), "beta", api.StateChange{})
+		testkit.OK(t, err)
+		_, err = c.CreateToken(t.Context(), api.TokenSpec{Name: "alice", Role: "viewer"})
+		testkit.OK(t, err)
+
+		for f, want := range map[api.AuditFilter]int{
+			{Action: "node.drain", Variants: true}:                   1,
+			{Action: "node.drain"}:                                   0,
+			{Action: "node.state", Variants: true}:                   2,
+			{Action: "token.create", Variants: true, Search: "Alic"}: 1,
+		} {
+			if l, err := c.Audit(t.Context(), f); err != nil || len(l.Items) != want {
+				t.Errorf("Audit(%+v) = %d rows, %v; want %d", f, len(l.Items), err, want)
+			}
+		}
+	})
+}
+
 func TestAuditFiltersByActorActionTargetAndTime(t *testing.T) {
 	synctest.Test(t, testAuditFiltersByActorActionTargetAndTime)
 }
@@ -68,6 +92,8 @@ func testAuditFiltersByActorActionTargetAndTime(t *testing.T) {
 		"a node by name":        {api.AuditFilter{Target: "beta"}, 1},
 		"a node by ID":          {api.AuditFilter{Target: string(n2)}, 1},
 		"unknown target":        {api.AuditFilter{Target: "nobody"}, 0},
+		"words in any case":     {api.AuditFilter{Search: "BET weight"}, 1},
+		"a word is missing":     {api.AuditFilter{Search: "beta tags"}, 0},
 		"a duration before now": {api.AuditFilter{Since: "90s"}, 3},
 		"a time":                {api.AuditFilter{Since: now.Add(-90 * time.Second).Format(time.RFC3339), Actor: "token:bob"}, 2},
 	} {

@@ -219,12 +219,12 @@ func TestEventStreamReportsChangedTablesAndCanBeResumed(t *testing.T) {
 		cancel()
 		<-done
 
-		// A stream that is resumed at the current revision reports nothing until the next change.
+		// A stream that is resumed at the current revision reports only the nodes, whose failures change no revision.
 		ctx, cancel = context.WithCancel(context.Background())
 		listen(start + 3)
 		time.Sleep(time.Minute)
-		if len(events) != 0 {
-			t.Errorf("got the event %+v after resuming at the newest revision, want none", <-events)
+		if e := next(); !slices.Equal(e.Tables, []string{"nodes"}) || len(events) != 0 {
+			t.Errorf("got the event %+v and %d more after resuming at the newest revision, want only one for the nodes", e, len(events))
 		}
 		r.tr.Must(t, &fsm.RenameCluster{Name: "other"})
 		if e := next(); !slices.Equal(e.Tables, []string{"cluster"}) {

@@ -83,10 +83,19 @@ type AuditFilter struct {
 	Actor  string // such as token:abcdefgh
 	Target string // a key, name or ID
 	Since  string // see ParseSince
+
+	Search   string // words, in any case, that must all occur in the entry's target, name, details or changes
+	Variants bool   // Action also matches the actions that do the same in another way, as token.issue does for token.create
 }
 
 func (f AuditFilter) options() []Option {
-	return []Option{param("action", f.Action), param("actor", f.Actor), param("target", f.Target), param("since", f.Since)}
+	all := []Option{
+		param("action", f.Action), param("actor", f.Actor), param("target", f.Target), param("since", f.Since), param("search", f.Search),
+	}
+	if f.Variants {
+		all = append(all, param("variants", "true"))
+	}
+	return all
 }
 
 // Audit lists the audit log, newest first.

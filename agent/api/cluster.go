@@ -178,6 +178,8 @@ type Servers struct {
 	BrokenLinks int `json:"broken_links"`
 	// Survives is how many more voters may fail, whichever they are, and still leave a majority whose members all reach each other.
 	Survives int `json:"survives"`
+	// Awaiting is the number of running nodes that are about to become voters.
+	Awaiting int `json:"awaiting,omitempty"`
 }
 
 // Counts are totals over the cluster as gossip reports them.
@@ -186,6 +188,7 @@ type Counts struct {
 	NodesAlive     int `json:"nodes_alive"`
 	Engines        int `json:"engines"`
 	EnginesHealthy int `json:"engines_healthy"`
+	EnginesFailing int `json:"engines_failing,omitempty"` // those of EnginesHealthy that fail their users
 	Sessions       int `json:"sessions"`
 	Tasks          int `json:"tasks"`
 	TasksPaused    int `json:"tasks_paused"`
@@ -242,7 +245,7 @@ type Voter struct {
 	Ref
 	Status peer.Status `json:"status"`
 	// LastContact is the time since the voter last heard from the central node, which in turn counts from its last contact with a majority.
-	// For a voter that does not respond, it is the age of its last report. It is absent if that is unknown.
+	// It is absent if the voter does not say.
 	LastContact *Duration `json:"last_contact,omitempty"`
 	// Lag is the number of committed entries that the voter has not applied. It is absent if the voter does not say.
 	Lag         *uint64 `json:"lag,omitempty"`

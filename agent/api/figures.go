@@ -18,7 +18,7 @@ type Figures struct {
 	Sessions  []int `json:"sessions"`
 	Users     []int `json:"users"` // distinct users; a user with sessions on several nodes counts once per node
 	Requests  []int `json:"requests"`
-	Failures  []int `json:"failures"`   // requests that got a 5xx status or no response
+	Failures  []int `json:"failures"`   // requests that got a 5xx status or no complete response
 	AnswerP50 []int `json:"answer_p50"` // median response time in milliseconds
 	AnswerP95 []int `json:"answer_p95"` // 95th percentile of the response time in milliseconds
 	CPU       []int `json:"cpu_permille"`

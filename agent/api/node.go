@@ -75,7 +75,8 @@ func RoleOf(n Node) string {
 	return string(n.Class)
 }
 
-// NodesWith selects the nodes that have a status, a role and all of some tags. Empty values select any. The central node is a voter too.
+// NodesWith selects the nodes that have a status, a role and all of some tags. status may list several, separated by commas. Empty
+// values select any. The central node is a voter too.
 func NodesWith(status peer.Status, role string, tags ...string) Option {
 	return Options(param("status", string(status)), param("role", role), param("tag", strings.Join(tags, ",")))
 }
@@ -147,7 +148,8 @@ type Engine struct {
 	Name         string        `json:"name"`
 	Node         Ref           `json:"node"`
 	NodeState    peer.State    `json:"node_state"`
-	Health       peer.Health   `json:"health"` // "" when nothing was reported
+	Health       peer.Health   `json:"health"`            // "" when nothing was reported
+	Failing      bool          `json:"failing,omitempty"` // it is healthy, but has the warning engine_failing
 	Sessions     int           `json:"sessions"`
 	InFlight     int           `json:"in_flight"`
 	LoadPermille *int          `json:"load_permille"` // the load that the engine reports; null if it reports none
@@ -187,7 +189,7 @@ type Engine struct {
 // Responses describes the requests that an engine has received, as counted by the nodes that have forwarded them.
 type Responses struct {
 	Requests int      `json:"requests"`
-	Errors   int      `json:"errors"` // a status of 500 or higher, a timeout, or a connection that closed without a response
+	Errors   int      `json:"errors"` // a status of 500 or higher, no complete response, or a page that its user gave up after ten seconds
 	Median   Duration `json:"median"` // of the time until a response begins
 	P95      Duration `json:"p95"`
 	Missing  []string `json:"missing,omitempty"` // the names of the nodes that supplied no counts

@@ -61,6 +61,24 @@ func cutRandomLinks(c *Cluster, voters int, r *rand.Rand) linkMap {
 	return cuts
 }
 
+// reboot stops or kills the node with an index, and starts it again after up to 20 seconds.
+func (cuts linkMap) reboot(c *Cluster, i int, r *rand.Rand) {
+	n := c.Node(i + 1)
+	if r.IntN(2) == 0 {
+		n.Stop()
+	} else {
+		n.Crash()
+	}
+
+	for other := range cuts { // Crash has healed them.
+		if cuts[i]>>other&1 != 0 {
+			c.Net.Cut(n.Host, c.Node(other+1).Host)
+		}
+	}
+	time.Sleep(time.Duration(r.IntN(20)) * time.Second)
+	n.Start()
+}
+
 // acceptsChanges reports whether any running node can change a setting.
 func acceptsChanges(c *Cluster) bool {
 	return slices.ContainsFunc(c.Up(), func(n *Node) bool {
@@ -84,13 +102,33 @@ func TestClusterSurvivesAsManyFailuresAsItSays(t *testing.T) {
 				cuts := cutRandomLinks(c, voters, r)
 				time.Sleep(time.Minute)
 
-				said, truth := 0, max(cuts.survives(), 0)
-				for _, n := range c.Up() {
-					said = max(said, statusAt(t, n).Servers.Survives)
-				}
+				truth := max(cuts.survives(), 0)
 				isIntact := !slices.ContainsFunc(cuts, func(cut uint) bool { return cut != 0 })
-				if said > truth || isIntact && said < truth {
-					t.Fatalf("with the cuts %05b, a node says that the cluster survives %d failures, want %d", cuts, said, truth)
+				ask := func() (said int) {
+					for _, n := range c.Up() {
+						s := statusAt(t, n)
+						said = max(said, s.Servers.Survives)
+						if said > truth || isIntact && hasLinkWarning(s) {
+							t.Fatalf("with the cuts %05b, %s says %+v and warns %q, want at most %d failures", cuts, n.Name, s.Servers, s.Warnings, truth)
+						}
+					}
+					return said
+				}
+				ask()
+
+				// No node may forget a cut, not even for a moment, and a restart is no broken link.
+				for _, i := range r.Perm(voters) {
+					cuts.reboot(c, i, r)
+					for range 20 {
+						ask()
+						time.Sleep(250 * time.Millisecond)
+					}
+				}
+				time.Sleep(time.Minute)
+
+				said := ask()
+				if isIntact && said < truth {
+					t.Fatalf("without cuts, the cluster is said to survive %d failures, want %d", said, truth)
 				}
 				if said == 0 {
 					return
@@ -149,6 +187,45 @@ func TestBrokenLinkBetweenFollowersIsReportedUntilItHeals(t *testing.T) {
 	})
 }
 
+func TestBrokenLinkIsKnownAtOnceAfterARestartOfAllNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3)
+		c.WaitVoters(3)
+		pair := followersOf(c)
+		c.Net.Cut(pair[0].Host, pair[1].Host)
+		time.Sleep(time.Minute)
+
+		for _, n := range c.Up() {
+			n.Stop()
+		}
+		for _, n := range c.nodes {
+			n.Start()
+		}
+		c.WaitCentral()
+		c.Eventually(10*time.Second, "the link is reported again", func() bool { return hasLinkWarning(statusAt(t, c.WaitCentral())) })
+	})
+}
+
+func TestFollowerWithABrokenLinkCompletesItsPlannedRestart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3, func(n *Node) { n.Binary = new(fakeBinary) })
+		c.WaitVoters(3)
+		pair := followersOf(c)
+		c.Net.Cut(pair[0].Host, pair[1].Host)
+		time.Sleep(time.Minute)
+
+		began := time.Now()
+		_, err := c.Central().API().Restart(t.Context(), pair[0].Name, api.RestartSpec{})
+		testkit.OK(t, err)
+		_ = pair[0].Ended() // The error asks the supervisor for the restart.
+		if took := time.Since(began); took > time.Minute {
+			t.Errorf("the agent exits after %s, want at most a minute", took)
+		}
+	})
+}
+
 func TestVoterThatIsDownForAWhileRaisesNoWarningOfItsLinks(t *testing.T) {
 	testtier.Cluster(t, "watches a cluster for minutes")
 	for name, outage := range map[string]func(*Cluster, *Node) (end func()){
@@ -201,6 +278,27 @@ func TestBlockingReadOfTheNodesWakesForAStatusButNotForLoad(t *testing.T) {
 		c.Net.Isolate(followersOf(c)[0].Host)
 		if d := blocksFor(); d > 5*time.Second {
 			t.Errorf("after a node's failure, the read returns after %s, want at most 5s", d)
+		}
+	})
+}
+
+func TestResumedEventStreamReportsAFailureDuringItsGap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3)
+		c.WaitVoters(3)
+		followersOf(c)[0].Crash()
+		time.Sleep(20 * time.Second)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		var tables []string
+		_ = c.Central().API().Events(ctx, c.Central().Agent.View().Revision(), func(e api.Event) error { // It ends with ctx.
+			tables = append(tables, e.Tables...)
+			return nil
+		})
+		if !slices.Equal(tables, []string{"nodes"}) {
+			t.Errorf("a stream that resumes at the latest revision reports %q, want nodes", tables)
 		}
 	})
 }

@@ -41,11 +41,11 @@ type fastPath struct {
 	opens    bool                 // the request may be the session's first for its document; set on the owner only
 	pausing  bool                 // the response has begun, and the door is waiting for more of it
 
-	sentAt  time.Time     // when the request was sent to a local engine
-	took    time.Duration // from then until its response began
-	out     []byte        // write buffer
-	head    int           // length of the request's header section in out
-	caching []byte        // the engine's Cache-Control value, if the response must be private
+	sentAt  time.Time // when the request was sent to a local engine
+	attempt attempt   // what that engine has done with it
+	out     []byte    // write buffer
+	head    int       // length of the request's header section in out
+	caching []byte    // the engine's Cache-Control value, if the response must be private
 	result  result
 	cause   error            // why the response was truncated
 	failure *session.Failure // for the slow path; nil when no engine can have seen the request

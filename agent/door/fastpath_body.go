@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/transport"
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
@@ -233,6 +234,8 @@ func (x *fastPath) splice(w *upstream.BorrowedConn, limit int64) (bool, error) {
 			if err := x.forwardNext(src, r, limit); err != nil {
 				return false, err
 			}
+		case err != nil && transport.SocketOf(src).Watch().IsOpen: // The error does not say which of the two sockets has failed.
+			return false, &clientError{err}
 		case err != nil:
 			return false, fmt.Errorf("forward body: %w", err)
 		case n < want:

@@ -51,7 +51,18 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 		_, _ = w.Failed(x.d.life.ctx, errCutShort, false) // the client has disconnected
 		return x.ended(nil)
 	}
-	resp, n, err := x.awaitHead(w, serve.Ticks(limit))
+
+	done := x.exchange(w, serve.Ticks(limit))
+	if x.engine != nil {
+		x.attempt.failure, x.attempt.isCut = x.failure, x.result.isCut
+		recordAttempt(x.engine, x.r, &x.attempt)
+	}
+	return done
+}
+
+// exchange is the part of forward that uses the connection w. limit is the time for the response to begin, in ticks.
+func (x *fastPath) exchange(w *upstream.BorrowedConn, limit int64) bool {
+	resp, n, err := x.awaitHead(w, limit)
 	if n < len(x.out) {
 		x.c.Detach(0)
 		// The request counts as sent only if its whole header section was written, because an engine cannot act on less.
@@ -68,16 +79,14 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 			if x.row != nil {
 				x.d.reportEngine(x.engine.ID, f.Err)
 			}
-			if x.row != nil && f.IsEngineError(false) {
-				x.engine.Recent.Record(x.took, true)
-			}
 		}
 		return done
 	}
 	x.recordOutcome(circuit.Answered, circuit.Source{})
 	if x.engine != nil {
 		x.engine.NoteResponse(resp.Status)
-		x.engine.Recent.Record(x.took, resp.Status >= http.StatusInternalServerError && resp.Find("x-usher-waiting", 0) < 0)
+		x.attempt.status = resp.Status
+		x.attempt.isStarting = resp.Status >= http.StatusInternalServerError && resp.Find("x-usher-waiting", 0) >= 0
 	}
 	// Only another agent may refuse a request, so the same response from a local engine is not treated as a refusal.
 	if x.row == nil && refuses(resp) {
@@ -144,7 +153,7 @@ func (x *fastPath) awaitHead(w *upstream.BorrowedConn, limit int64) (resp *http1
 	}
 	if x.engine != nil {
 		now := x.d.cfg.Now()
-		x.took = now.Sub(x.sentAt)
+		x.attempt.took = now.Sub(x.sentAt)
 		x.engine.Work.End(x.sentAt.UnixNano(), now.UnixNano())
 	}
 	return resp, written, err
@@ -197,7 +206,7 @@ func (x *fastPath) failed(w *upstream.BorrowedConn, err error, sent bool) bool {
 
 // ended closes the connection of a client that disconnected before the response arrived.
 func (x *fastPath) ended(err error) bool {
-	x.cause = err
+	x.cause, x.attempt.isAbandoned = err, true
 	x.c.Cut()
 	return true
 }
@@ -226,6 +235,7 @@ func (x *fastPath) refused(w *upstream.BorrowedConn, resp *http1.Response) bool 
 // sendResponse forwards the response to the client.
 func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) {
 	var stream *admission
+	isEventStream := false
 	framing := resp.Framing(x.r.Method)
 	x.result.status = resp.Status
 	if x.opens && opens(resp.Status) {
@@ -251,7 +261,7 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 		if upstream.OpenEnded(x.r.Method, kind, resp.Find("content-disposition", 0) >= 0) {
 			w.OpenEnded()
 		}
-		if upstream.EventStream(x.r.Method, kind) {
+		if isEventStream = upstream.EventStream(x.r.Method, kind); isEventStream {
 			w.Streams()
 			if x.r.conn.agent == "" {
 				stream = x.d.openStream(x.r, x.party(), w.Cut)
@@ -265,9 +275,12 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 	if !x.c.Detach(serve.Ticks(x.r.bodyIdle())) && err == nil {
 		err = errCutShort
 	}
-	if x.c.Late() {
+	isLate := x.c.Late()
+	if isLate {
 		err = x.late()
 	}
+	// The door also closes w if the client leaves or its session ends. The read then fails through no fault of the engine.
+	x.result.isCut = brokeOff(err, isEventStream) && (isLate || !w.WasEnded())
 	x.d.closeStream(stream, err) // before w is released, because the stream may cut it until then
 	// Release the upstream connection before writing the last bytes, because the client may be slow.
 	if err == nil && keep && len(w.Reader().Buffered()) == 0 {

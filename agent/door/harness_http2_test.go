@@ -218,6 +218,7 @@ func TestOverHTTP2(t *testing.T) {
 		TestSignOutNeedsSameOriginAndIsRetried, TestSignOutOnOneHostAppliesToAllHosts, TestSignedInResponsesArePrivate,
 		TestSigningInAsAnotherUserSignsOutTheFirst, TestSigningInStartsANewSession, TestStatusNamesTheApplicationThatIsFull,
 		TestStreamsEndWhenTheirGrantIsRemoved, TestTokenIsVerifiedOncePerConnection, TestTruncatedResponseDoesNotLookComplete,
+		TestFiguresAgreeWithWhatTheClientSaw,
 		TestTrustedProxysForwardedHostSelectsApplication, TestUserHeaderIsAcceptedOnlyFromTrustedProxy,
 		TestUsersNamedByHeaderHaveNoGroups, TestUsersSeeAndEndOnlyTheirOwnSessions, TestWebSocketHandshakeTagsEngineCookies,
 	)

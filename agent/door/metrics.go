@@ -42,7 +42,7 @@ type metrics struct {
 type totals struct {
 	answers    stats.Answers // requests other than WebSockets
 	websockets atomic.Uint64 // WebSockets that have ended
-	failures   atomic.Uint64 // requests with a status of 500 or more
+	failures   atomic.Uint64 // see Door.recordResult
 
 	moves, placements atomic.Uint64
 }
@@ -159,7 +159,7 @@ func (e engineState) each(f func(desc *prometheus.Desc, kind prometheus.ValueTyp
 		"Times that the circuit breaker of a local engine opened, including after failed probes.")
 
 	add("engine_recent_requests", gauge, float64(e.recent.Requests), "Requests that an engine has got from this node in the last five minutes.")
-	add("engine_recent_errors", gauge, float64(e.recent.Errors), "Those of an engine's recent requests that got a 5xx or no response.")
+	add("engine_recent_errors", gauge, float64(e.recent.Errors), "Those of an engine's recent requests that got a 5xx or no complete response.")
 	add("engine_recent_median_seconds", gauge, e.recent.Median.D().Seconds(), "Time within which half of an engine's recent responses began.")
 	add("engine_recent_p95_seconds", gauge, e.recent.P95.D().Seconds(), "Time within which 95 % of an engine's recent responses began.")
 }
@@ -185,11 +185,11 @@ func (c engineMetrics) Collect(ch chan<- prometheus.Metric) {
 }
 
 // countResponse counts a user's finished request.
-func (m *metrics) countResponse(status int, took time.Duration) {
+func (m *metrics) countResponse(status int, took time.Duration, hasFailed bool) {
 	switch { // the cases are arranged so that most requests cost only one atomic addition
 	case status == http.StatusSwitchingProtocols:
 		m.total.websockets.Add(1)
-	case status >= http.StatusInternalServerError:
+	case hasFailed:
 		m.total.failures.Add(1)
 		fallthrough
 	default:

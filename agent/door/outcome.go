@@ -31,6 +31,7 @@ type result struct {
 	status  int           // 0 if no response header was sent
 	bytes   int64         // size of the response body
 	broken  bool          // the response was truncated
+	isCut   bool          // the client is not to blame for that; see brokeOff
 	code    string        // the door's error code; "" for an engine's response
 	engine  peer.EngineID // the engine that responded or was tried last
 	session session.ID
@@ -39,9 +40,12 @@ type result struct {
 // recordResult records a user's finished request in the metrics and, if the settings say so, in the access log.
 func (d *Door) recordResult(r *request, a *result) {
 	took := d.cfg.Now().Sub(r.began)
-	d.metrics.countResponse(a.status, took)
+	isAbandoned := a.status == 0 && r.waitedInVain(took)
+	hasFailed := a.status >= http.StatusInternalServerError || a.isCut || isAbandoned
+
+	d.metrics.countResponse(a.status, took, hasFailed)
 	if a.status != http.StatusSwitchingProtocols { // the duration of a WebSocket is not a response time
-		d.metrics.applications.Record(r.set.Application.Name, took, a.status >= http.StatusInternalServerError)
+		d.metrics.applications.Record(r.set.Application.Name, took, hasFailed)
 	}
 	if r.logged(a.status, a.broken) {
 		line := r.accessLine(a.engine, a.session)

@@ -15,11 +15,16 @@ const testPath = "/.well-known/usher/alive"
 
 // source describes a failed request to the engine's circuit breaker.
 func (r *request) source() circuit.Source {
-	user, addr := r.user, r.client.addr
-	if r.conn.agent != "" {
-		user, addr = r.claim.user, session.ClientAddr{Text: r.claim.client}
-	}
+	user, addr := r.sender()
 	return circuit.Source{Client: cmp.Or(string(user), clientaddr.Key(addr.Parse()).String()), Path: string(r.Path)}
+}
+
+// sender returns the user and the address of a request, also if another door has received it.
+func (r *request) sender() (user []byte, addr session.ClientAddr) {
+	if r.conn.agent != "" {
+		return r.claim.user, session.ClientAddr{Text: r.claim.client}
+	}
+	return r.user, r.client.addr
 }
 
 // testEngine sends a request to an engine in the background, and reports the outcome to its circuit breaker. That tells an engine that

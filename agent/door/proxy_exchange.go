@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/agent/door/retry"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/gzipped"
@@ -101,7 +102,7 @@ func (d *Door) serveUser(req *request, fastFailure *session.Failure) http.Handle
 		}
 		x.run(fastFailure)
 		if p := x.reply; !p.handedOver {
-			d.recordResult(req, &result{p.status, p.bytes, p.broken, w.Header().Get(page.HeaderError), x.engine, x.session})
+			d.recordResult(req, &result{p.status, p.bytes, p.broken, p.isCut, w.Header().Get(page.HeaderError), x.engine, x.session})
 		}
 		if x.reply.broken {
 			panic(http.ErrAbortHandler) // closes the connection without a log line
@@ -245,6 +246,12 @@ func (x *exchange) refuse(pr *page.Problem) {
 	if pr.RetryAfter > 0 && x.r.Method == http.MethodGet && page.Accepts(x.r, "text/event-stream") {
 		x.reply.broken = true
 		return
+	}
+
+	if pr.OffersSessions && x.set.Portal != nil {
+		own := *pr
+		own.Links = append(own.Links, page.Link{Text: "See your open sessions", To: x.req.portalPath() + string(portal.OpenSessions)})
+		pr = &own
 	}
 	x.reply.page(pr)
 }

@@ -55,6 +55,7 @@ func (x *exchange) prepare(b balancer.Binding) (session.Claim, *upstream.Request
 		SignIn: x.req.sessionSignIn(), Trace: b.Trace,
 		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.MovedFrom, Left: b.Left,
 		Decided: b.Decided, From: x.d.cfg.Self, History: x.history, SeenHung: x.past.SeenHung, WasClosed: x.past.WasClosed,
+		IsLastTry: x.past.IsLastTry(),
 	}
 	if b.Open == session.OpenMove {
 		c.Moves = uint16(min(b.Moves, math.MaxUint16))
@@ -164,6 +165,23 @@ func (d *Door) request(p *reply, h http.Header, b *body) *upstream.Request {
 
 // forwardToEngine sends a request to a local engine. ping is 0 if the user is connected to another door.
 func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream.Request, p *reply, ping time.Duration) *session.Failure {
+	e, a := d.owner.Engines()[c.Engine], attempt{isLastTry: c.IsLastTry}
+	f := d.tryEngine(ctx, c, q, p, ping, &a)
+
+	if !p.clientFailed() {
+		a.failure = cmp.Or(a.failure, f)
+		a.isAbandoned = f != nil && f.ClientGone
+	}
+	if e != nil {
+		recordAttempt(e, p.req, &a)
+	}
+	return f
+}
+
+// tryEngine does the work of forwardToEngine, and notes in a what the engine has done with the request.
+func (d *Door) tryEngine(
+	ctx context.Context, c session.Claim, q *upstream.Request, p *reply, ping time.Duration, a *attempt,
+) *session.Failure {
 	leave, f := d.enterHome(ctx, &c)
 	if f != nil {
 		return f
@@ -196,14 +214,13 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	q.Pin, q.Session = conn.pin(e.Pool), c.Session.Tag()
 	q.ReportsClose, q.Fresh = true, c.WasClosed
 	resp, took, err := roundTrip(ctx, e, q, p.body, d.cfg.Now)
+	a.took = took
 	if err != nil {
 		// BeginRequest refuses dead engines, so a refused connection here means that the engine has just died.
 		f = d.blameSilence(e, session.Diagnose(ctx, err), p.req.Method)
 		if !p.clientFailed() {
 			d.reportEngine(e.ID, err)
-			if f.IsEngineError(c.WasClosed) {
-				e.Recent.Record(took, true)
-			}
+			a.failure = f
 		}
 		// If another attempt follows, it must open the session as if it were the first.
 		l.Fail(p.outcome(f), p.req.source(), f.Sent && !f.Stale && !f.Unread)
@@ -216,9 +233,8 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	}
 	e.NoteResponse(resp.Status)
 	l.Responded(isNotFound(resp.Status))
-	isStarting := resp.Header["X-Usher-Waiting"] != nil // The engine's page for a document that is starting is no failure.
-	e.Recent.Record(took, resp.Status >= http.StatusInternalServerError && !isStarting)
-	if !isStarting {
+	a.status, a.isStarting = resp.Status, resp.Header["X-Usher-Waiting"] != nil
+	if !a.isStarting {
 		l.RateEngine(c, resp.Status)
 	}
 	if isUnavailable(resp.Status) {
@@ -251,6 +267,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	}
 	defer l.End()
 	d.recordBroken(p, e.ID, p.sendResponse(resp))
+	a.isCut = p.isCut
 	return nil
 }
 

@@ -56,8 +56,7 @@ func (r *request) loadsPage() bool {
 	// A page may refresh its own frames, but one in another site's page is the whole application to its user.
 	isEmbedded := r.loadsFrame() && !r.fromOwnPage()
 	isPage := r.destination() == signin.ForPage || isEmbedded
-	hasBody := r.ContentLength > 0 || r.Chunked
-	return isPage && !isScript && !hasBody
+	return isPage && !isScript && !r.hasBody()
 }
 
 // isPoll reports whether a browser's page has sent the request in the background.

@@ -3,6 +3,7 @@ package door
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"errors"
 	"io"
 	"maps"
@@ -54,6 +55,7 @@ type reply struct {
 	bytes      int64
 	renewed    time.Time
 	broken     bool // the response was truncated, so the connection must be closed
+	isCut      bool // the engine, or the way to it, is to blame for a truncated response; see brokeOff
 	handedOver bool // a WebSocket has taken over the request
 }
 
@@ -157,6 +159,8 @@ func (p *reply) sendResponse(resp *upstream.Response) error {
 		err = cerr
 	}
 	if err != nil {
+		isCanceled := errors.Is(err, context.Canceled) // by the client, or because its user has lost access
+		p.isCut = !isCanceled && brokeOff(err, isStream(p.req.Method, resp.Header))
 		p.broken = !p.endCall(resp, err)
 		return err
 	}

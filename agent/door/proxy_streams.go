@@ -163,7 +163,7 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	}
 	d.metrics.inFlight.Dec()
 	took := d.cfg.Now().Sub(ws.began)
-	d.metrics.countResponse(http.StatusSwitchingProtocols, took)
+	d.metrics.countResponse(http.StatusSwitchingProtocols, took, false)
 	if ws.line != nil {
 		d.writeAccess(ws.line, http.StatusSwitchingProtocols, s.BytesToClient, took)
 	}

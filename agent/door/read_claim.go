@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -47,6 +48,9 @@ func writeClaim(h http.Header, c session.Claim) {
 	if c.WasClosed {
 		set(fieldClosed, "1")
 	}
+	if c.IsLastTry {
+		set(fieldLastTry, "1")
+	}
 	set(fieldSiblings, c.Siblings)
 	set(fieldUser, url.QueryEscape(c.User))
 	if c.SignIn.ID != 0 {
@@ -60,7 +64,7 @@ func writeClaim(h http.Header, c session.Claim) {
 
 // agentClaim holds the unparsed claim headers of another agent's request, and the node to relay it to.
 type agentClaim struct {
-	session, engine, open, trace, age, decided, client, door, movedFrom, left, moves, via, siblings, hung, closed []byte
+	session, engine, open, trace, age, decided, client, door, movedFrom, left, moves, via, siblings, hung, closed, lastTry []byte
 
 	document, user []byte // decoded
 	pass           session.SignIn
@@ -111,6 +115,8 @@ func (c *agentClaim) read(r *request) {
 			c.hung = v
 		case http1.EqualFold(name, "closed"):
 			c.closed = v
+		case http1.EqualFold(name, "last-try"):
+			c.lastTry = v
 		}
 	}
 }
@@ -153,6 +159,7 @@ func (c *agentClaim) claim(from peer.ID) (session.Claim, error) {
 		Engine: string(c.engine), Open: session.OpenMode(c.open), Document: string(c.document), User: string(c.user), SignIn: c.pass,
 		Door: string(c.door), MovedFrom: string(c.movedFrom), Left: session.ParseMove(string(c.left)), From: from,
 		Siblings: string(c.siblings), Trace: session.TraceState(c.trace), SeenHung: len(c.hung) > 0, WasClosed: len(c.closed) > 0,
+		IsLastTry: len(c.lastTry) > 0,
 	}
 	switch out.Open {
 	case "", session.OpenNew, session.OpenMove, session.OpenKey:
@@ -245,6 +252,7 @@ func writeSeat(h http.Header, e *session.NoSeat) {
 		return
 	}
 	h.Set(fieldSeat, url.QueryEscape(strings.ToValidUTF8(e.Text[:min(len(e.Text), maxSeatText)], "")))
+	h.Set(fieldSeatCause, string(e.Cause))
 	if e.Free > 0 {
 		h.Set(fieldSeatFree, strconv.FormatInt(max(e.Free.Milliseconds(), 1), 10))
 	}
@@ -259,5 +267,5 @@ func readSeat(get func(string) string) *session.NoSeat {
 	if err != nil || text == "" || len(text) > maxSeatText {
 		return nil
 	}
-	return &session.NoSeat{Text: text, Free: millis(get(fieldSeatFree)), Away: get(fieldSeatAway) != ""}
+	return &session.NoSeat{Text: text, Free: millis(get(fieldSeatFree)), Away: get(fieldSeatAway) != "", Cause: fsm.SeatCause(get(fieldSeatCause))}
 }

@@ -40,12 +40,14 @@ const (
 	fieldDeadFor    = "X-Usher-Dead-For"    // milliseconds since the engine died
 	fieldHung       = "X-Usher-Hung"        // present if the engine is hung, or in a claim if another route has found it so
 	fieldClosed     = "X-Usher-Closed"      // present if the engine has closed the connection, or in a claim if it did so before
+	fieldLastTry    = "X-Usher-Last-Try"    // see session.Claim.IsLastTry
 	fieldStale      = "X-Usher-Stale"       // present if that connection may only have been idle
 	fieldUnread     = "X-Usher-Unread"      // present if the engine seems to have stopped before it read the request
 	fieldSilent     = "X-Usher-Silent"      // present if no connection to the engine opens
 	fieldShutFor    = "X-Usher-Shut-For"    // milliseconds until the circuit breaker allows a probe
 	fieldSeat       = "X-Usher-Seat"        // with no_seat: what to tell the user, query-escaped
 	fieldSeatFree   = "X-Usher-Seat-Free"   // milliseconds until a seat may be free
+	fieldSeatCause  = "X-Usher-Seat-Cause"  // an fsm.SeatCause
 	fieldSeatAway   = "X-Usher-Seat-Away"   // 1 if the owner could not reach the cluster
 )
 

@@ -161,7 +161,7 @@ func (d *Door) refuseUnread(w http.ResponseWriter, r *http.Request, pr *page.Pro
 	d.metrics.refuse(pr.Code)
 	p.page(pr)
 	if pr != page.BodyStalled { // the fast path has already counted a request whose body stalled
-		d.metrics.countResponse(p.status, 0)
+		d.metrics.countResponse(p.status, 0, p.status >= http.StatusInternalServerError)
 	}
 }
 

@@ -39,6 +39,7 @@ func TestOverTrunks(t *testing.T) {
 		TestSessionMovesOnlyIfPauseExceedsFailAfter, TestSessionMovesWhenOwnerIsKilled, TestSessionsMoveWhileShutdownWaits,
 		TestBriefOwnerPauseMovesNoSessionAtDoorActingAsWitness, TestShutdownWaitsForLoadBalancersAndRequests,
 		TestSlowEngineKeepsItsSessions, TestSlowEngineTimesOut, TestStalledResponseEndsAfterIdleTimeout,
+		TestFiguresAgreeWithWhatTheClientSaw,
 		TestTruncatedResponseDoesNotLookComplete, TestUnsentPostMovesWithItsBody, TestWaitingRequestMovesAfterGossipAndHold,
 	)
 }

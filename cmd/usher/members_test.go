@@ -62,15 +62,16 @@ func TestMembersFiltersAndSortsTheNodes(t *testing.T) {
 		time.Sleep(5 * time.Second)
 
 		for flags, want := range map[string][]*clustertest.Node{
-			"--status stopped":            {c.third},
-			"--status alive --role voter": {c.central, c.second},
-			"--role central":              {c.central},
-			"--role non-voter":            {},
-			"--state draining":            {c.second},
-			"--tag big --tag gpu":         {c.second},
-			"--tag big --tag small":       {},
-			"--search patches":            {c.second},
-			"--status alive --sort=-role": {c.second, c.central},
+			"--status stopped": {c.third},
+			"--status failed --status stopped --status alive": {c.central, c.second, c.third},
+			"--status alive --role voter":                     {c.central, c.second},
+			"--role central":                                  {c.central},
+			"--role non-voter":                                {},
+			"--state draining":                                {c.second},
+			"--tag big --tag gpu":                             {c.second},
+			"--tag big --tag small":                           {},
+			"--search patches":                                {c.second},
+			"--status alive --sort=-role":                     {c.second, c.central},
 		} {
 			var got, names []string
 			for _, row := range strings.Split(strings.TrimSpace(c.expect(c.central, "members "+flags, succeeded)), "\n")[1:] {
@@ -168,6 +169,20 @@ func TestMembersWatchPrintsEachEventUntilItIsInterrupted(t *testing.T) {
 		fourth := c.Add()
 		c.JoinNode(fourth)
 		await(5*time.Second, "joined "+fourth.Name)
+		await(15*time.Second, "promoted "+fourth.Name)
+
+		pair := slices.DeleteFunc(c.Up(), func(n *clustertest.Node) bool { return n == c.WaitCentral() })
+		c.Net.Cut(pair[0].Host, pair[1].Host)
+		await(time.Minute, "link_broken "+pair[0].Name)
+		pair[1].Stop()
+		time.Sleep(10 * time.Second)
+		pair[1].Start()
+		time.Sleep(30 * time.Second)
+		if log.take("link_") {
+			c.T.Error("a restart is reported as a change of the link")
+		}
+		c.Net.HealAll()
+		await(15*time.Second, "link_repaired "+pair[0].Name)
 	})
 }
 
@@ -203,6 +218,21 @@ func TestStatusCheckGivesHealthAsItsExitCode(t *testing.T) {
 		})
 		c.expect(c.second, "status --wait 1m", "healthy", succeeded)
 		<-started
+	})
+}
+
+func TestScriptCanWaitForAllNodesAndTheirVotes(t *testing.T) {
+	inTrio(t, func(c trio) {
+		c.expect(c.central, "status --nodes 3", succeeded)
+		c.expect(c.central, "status --nodes 0", "at least 1", "exit 2")
+		c.expect(c.central, "status --voters --nodes 4 --wait 3s", "only 3 of the expected 4 nodes", "exit 1")
+
+		// The fourth node gets no vote, but with the fifth, both do.
+		c.JoinNode(c.Add())
+		c.expect(c.central, "status --voters --nodes 4 --wait 1s", succeeded)
+		c.JoinNode(c.Add())
+		c.expect(c.central, "status --voters", "more voters", "exit 1")
+		c.expect(c.second, "status --voters --wait 1m", "5 of 5", succeeded)
 	})
 }
 

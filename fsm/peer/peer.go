@@ -230,7 +230,7 @@ func Unreachable(peers []Peer) []ID {
 // Minute holds a node's statistics for the last complete minute.
 type Minute struct {
 	Requests   int           // user requests served by the node's door
-	Failures   int           // requests with a status of 500 or higher
+	Failures   int           // requests that got a status of 500 or higher, were broken off, or were given up after a long wait
 	Users      int           // distinct users with sessions on the node's engines
 	Half, Most time.Duration // 50th and 95th percentiles of the response time
 }
@@ -258,6 +258,8 @@ type EngineLoad struct {
 	CertificateEnds int64
 	// Tripped means that the node's circuit breaker for the engine is not closed. Health stays Healthy while a request may try the engine.
 	Tripped bool
+	// Outcomes covers the requests that this node has passed to the engine. Nodes of 0.11.0 never set it.
+	Outcomes Outcomes
 }
 
 // Shown returns the health that people see. Probes may still pass while the engine's circuit breaker has tripped.

@@ -24,6 +24,8 @@ import (
 func (h *handlers) auditRoutes() []rest.Route {
 	filters := func(r *rest.Route) {
 		rest.WithQuery("action", "only this action, such as setting.set")(r)
+		rest.WithQuery("variants", "if true, action also matches those that do the same in another way, such as token.issue for token.create")(r)
+		rest.WithQuery("search", "only rows whose target, name, details or changes contain all of these words, ignoring case")(r)
 		rest.WithQuery("actor", "only this actor, such as token:ID, or the name of a token or user")(r)
 		rest.WithQuery("target", "only changes to this key, name or ID")(r)
 		rest.WithQuery("since", "only rows after this time (RFC 3339, or a duration before now such as 2h)")(r)
@@ -64,7 +66,12 @@ func parseAuditFilter(c *rest.Call) (func(fsm.View) auditMatcher, error) {
 	if err != nil {
 		return nil, err
 	}
-	from := fsm.StampOf(since)
+	variants, err := c.BoolParam("variants")
+	if err != nil {
+		return nil, err
+	}
+
+	from, words := fsm.StampOf(since), strings.Fields(strings.ToLower(c.Param("search")))
 	return func(v fsm.View) auditMatcher {
 		targets := []string{target}
 		if target != "" {
@@ -72,7 +79,7 @@ func parseAuditFilter(c *rest.Call) (func(fsm.View) auditMatcher, error) {
 		}
 		actors := []string{actor, "token:" + actor, "user:" + actor, "local:" + actor}
 		for _, t := range v.Tokens() {
-			if t.Name == strings.TrimPrefix(actor, "token:") {
+			if strings.EqualFold(t.Name, strings.TrimPrefix(actor, "token:")) {
 				actors = append(actors, "token:"+t.ID)
 			}
 			if t.Name == target {
@@ -81,8 +88,10 @@ func parseAuditFilter(c *rest.Call) (func(fsm.View) auditMatcher, error) {
 		}
 
 		return func(a *fsm.Audit) bool {
-			return (action == "" || a.Action == action) && (actor == "" || slices.Contains(actors, a.Actor)) && a.At >= from &&
-				(target == "" || slices.Contains(targets, a.Target))
+			hasAction := action == "" || a.Action == action || variants && isVariant(a, action)
+			hasActor := actor == "" || slices.ContainsFunc(actors, func(name string) bool { return strings.EqualFold(name, a.Actor) })
+			hasTarget := target == "" || slices.Contains(targets, a.Target)
+			return hasAction && hasActor && hasTarget && a.At >= from && hasWords(v, a, words)
 		}
 	}, nil
 }

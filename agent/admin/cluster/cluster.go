@@ -113,9 +113,6 @@ func (h *handlers) showCentral(c *rest.Call, v fsm.View) (api.Central, error) {
 		}
 
 		voter := api.Voter{Ref: api.Ref{ID: n.ID, Name: n.Name}, Status: n.Status, CannotReach: rest.NonNil(n.CannotReach)}
-		if n.Load.ReportAge != 0 && n.Status != peer.StatusAlive {
-			voter.LastContact = &n.Load.ReportAge
-		}
 		voters = append(voters, voter)
 
 		isCutOff := slices.Contains(s.Peers.Of(s.Self).Load.BrokenLinks, n.ID)

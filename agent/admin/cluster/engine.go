@@ -37,7 +37,6 @@ func (h *handlers) listEngines(c *rest.Call, v fsm.View, q rest.FindRequest) (ap
 	if err != nil {
 		return api.List[api.Engine]{}, err
 	}
-	slices.SortFunc(all, func(a, b api.Engine) int { return cmp.Compare(engineKey(a), engineKey(b)) })
 	out, err := rest.Find(q, all, engineFinder(), func(e api.Engine) api.Engine { return e })
 	if details {
 		addDetails(c, s, out.Items)
@@ -106,8 +105,8 @@ func engineFinder() rest.Finder[api.Engine] {
 		Known:  []string{string(peer.Healthy), string(peer.Unhealthy), string(peer.Dead), healthUnknown},
 		States: func(e api.Engine, in func(string)) { in(cmp.Or(string(e.Health), healthUnknown)) },
 		Columns: map[string]func(api.Engine) string{
-			"name":     func(e api.Engine) string { return e.Name },
-			"node":     func(e api.Engine) string { return e.Node.Name },
+			"name":     func(e api.Engine) string { return rest.NameKey(e.Name) },
+			"node":     func(e api.Engine) string { return rest.NameKey(e.Node.Name) },
 			"health":   func(e api.Engine) string { return string(e.Health) },
 			"sessions": func(e api.Engine) string { return rest.NumberKey(int64(e.Sessions)) },
 		},
@@ -115,7 +114,7 @@ func engineFinder() rest.Finder[api.Engine] {
 }
 
 // engineKey sorts engines by the names of their nodes.
-func engineKey(e api.Engine) string { return e.Node.Name + "\x00" + e.Name }
+func engineKey(e api.Engine) string { return rest.NameKey(e.Node.Name + "\x00" + e.Name) }
 
 // showEngine queries the engine's own agent for the details that gossip does not carry. If that agent does not respond, they are
 // omitted.

@@ -19,7 +19,7 @@ func (h *handlers) nodeRoutes() []rest.Route {
 	return []rest.Route{
 		rest.FindRoute("/v1/nodes", fsm.RoleViewer, "List the nodes", h.listNodes, rest.WithScope, rest.WithFallback, rest.WithStatus,
 			rest.WithFind("name", "status", "state", "role", "sessions", "cpu", "memory"),
-			rest.WithQuery("status", "only nodes that are alive, suspect, failed, stopped (which is left) or unknown"),
+			rest.WithQuery("status", "only nodes that are alive, suspect, failed, stopped (which is left) or unknown; separate several by commas"),
 			rest.WithQuery("role", "only nodes with the role central, voter, non-voter or edge; the central node is a voter too"),
 			rest.WithQuery("tag", "only nodes that have all of these tags, separated by commas"),
 			rest.WithQuery("day", "include the peak number of sessions for every ten minutes of the last 24 hours")),
@@ -95,23 +95,28 @@ const stateUp = "up-"
 
 // nodeFilter returns the filter for the parameters status, role and tag, or nil if they are empty.
 func nodeFilter(status, role, tags string) (func(api.Node) bool, error) {
-	if status == api.StatusStopped {
-		status = string(peer.StatusLeft)
+	known := []peer.Status{peer.StatusAlive, peer.StatusSuspect, peer.StatusFailed, peer.StatusLeft, peer.StatusUnknown}
+	var statuses []peer.Status
+	for word := range strings.FieldsFuncSeq(status, func(r rune) bool { return r == ',' }) {
+		if word == api.StatusStopped {
+			word = string(peer.StatusLeft)
+		}
+		if !slices.Contains(known, peer.Status(word)) {
+			return nil, rest.InvalidParameter("status", word, "use alive, suspect, failed, stopped or unknown")
+		}
+		statuses = append(statuses, peer.Status(word))
 	}
 
-	statuses := []peer.Status{"", peer.StatusAlive, peer.StatusSuspect, peer.StatusFailed, peer.StatusLeft, peer.StatusUnknown}
 	switch {
 	case status+role+tags == "":
 		return nil, nil
-	case !slices.Contains(statuses, peer.Status(status)):
-		return nil, rest.InvalidParameter("status", status, "use alive, suspect, failed, stopped or unknown")
 	case !slices.Contains([]string{"", "central", "voter", "non-voter", "edge"}, role):
 		return nil, rest.InvalidParameter("role", role, "use central, voter, non-voter or edge")
 	}
 
 	return func(n api.Node) bool {
 		hasRole := role == "" || role == n.Role || role == "voter" && n.Voter
-		hasStatus := status == "" || status == string(n.Status)
+		hasStatus := len(statuses) == 0 || slices.Contains(statuses, n.Status)
 		lacks := func(tag string) bool { return tag != "" && !slices.Contains(n.Tags, tag) }
 		return hasRole && hasStatus && !slices.ContainsFunc(strings.Split(tags, ","), lacks)
 	}, nil
@@ -119,7 +124,7 @@ func nodeFilter(status, role, tags string) (func(api.Node) bool, error) {
 
 func nodeFinder() rest.Finder[api.Node] {
 	return rest.Finder[api.Node]{
-		Key: func(n api.Node) string { return n.Name },
+		Key: func(n api.Node) string { return rest.NameKey(n.Name) },
 		Text: func(n api.Node) string {
 			return strings.Join(append([]string{n.Name, string(n.ID), n.ClusterAddr, n.Door, n.PublicName, n.Version, n.StateReason},
 				n.Tags...), "\n")
@@ -137,7 +142,7 @@ func nodeFinder() rest.Finder[api.Node] {
 			}
 		},
 		Columns: map[string]func(api.Node) string{
-			"name":     func(n api.Node) string { return n.Name },
+			"name":     func(n api.Node) string { return rest.NameKey(n.Name) },
 			"status":   func(n api.Node) string { return string(n.Status) },
 			"role":     func(n api.Node) string { return n.Role },
 			"state":    func(n api.Node) string { return string(n.State) },

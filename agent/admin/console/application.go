@@ -86,7 +86,7 @@ func (p *applicationPage) engines() (table, error) {
 		t.Rows = append(t.Rows, row{Key: string(e.ID), Name: e.Node.Name, Href: at("nodes", e.Node.Name), Cells: append([]cell{
 			{Badge: p.engineHealth(e), More: e.Error}, {Text: e.URL, More: origins[e.Origin]},
 			{Text: p.UsageText(e.Usage)}, {Text: p.Number(e.Sessions)},
-		}, p.recentCells(e.Recent)...)})
+		}, p.recentCells(e.Recent)...), NeedsAttention: e.Failing})
 	}
 	return t, err
 }

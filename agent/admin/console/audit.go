@@ -25,7 +25,7 @@ func audit(v *request) (*pageModel, error) {
 	since, problem := v.since()
 	p := &auditPage{
 		request: v, Filter: api.AuditFilter{
-			Action: v.Query("action"), Actor: v.actorOf(v.Query("actor")), Target: v.Query("target"), Since: since,
+			Action: v.Query("action"), Variants: true, Actor: v.actorOf(v.Query("actor")), Search: v.Query("target"), Since: since,
 		},
 	}
 	l, err := v.api.Audit(v.ctx(), p.Filter, api.Page(pageSize, v.Query("before")))

@@ -19,6 +19,7 @@ type homePage struct {
 	All   bool // whether Nodes contains every node
 
 	Applications []api.ApplicationStatus
+	Failing      map[string]int // the number of failing engines, by application
 
 	Running []api.Occurrence
 	Next    []api.Task // the tasks that are due next
@@ -52,7 +53,7 @@ func home(v *request) (*pageModel, error) {
 	for _, w := range v.Alarms[:min(len(v.Alarms), homeAlarms)] {
 		p.Todo = append(p.Todo, v.alarm(w))
 	}
-	for _, load := range []func() error{p.loadApplications, p.loadNodes, p.loadTasks, p.loadChanges, p.loadLicense} {
+	for _, load := range []func() error{p.loadApplications, p.loadFailing, p.loadNodes, p.loadTasks, p.loadChanges, p.loadLicense} {
 		if err := load(); err != nil {
 			return nil, err
 		}
@@ -71,6 +72,10 @@ func (v *request) headline() string {
 		needs = v.needs(n) + "."
 	}
 	if u := v.Cluster.NewUsers; u != nil && !u.Admitted {
+		// A cluster that only schedules tasks admits no one, and has no warning about that.
+		if len(v.Alarms) == 0 && v.Cluster.Counts.Engines == 0 {
+			return needs
+		}
 		if some := v.refusingApplications(); some != "" {
 			return some + " " + needs
 		}
@@ -130,8 +135,8 @@ func (v *request) healthSummary() string {
 	switch {
 	case c.Engines == 0:
 		out = append(out, v.T("No engines are configured."))
-	case c.EnginesHealthy < c.Engines:
-		out = append(out, v.T("%d of %d engines are healthy.", c.EnginesHealthy, c.Engines))
+	case c.EnginesHealthy < c.Engines || c.EnginesFailing > 0:
+		out = append(out, v.T("%d of %d engines are healthy.", c.EnginesHealthy-c.EnginesFailing, c.Engines))
 	default:
 		out = append(out, v.Count(c.Engines, "The engine is healthy.", "All %s engines are healthy."))
 	}
@@ -148,6 +153,21 @@ func (p *homePage) loadApplications() error {
 		slices.SortStableFunc(used, func(a, b api.ApplicationStatus) int { return (b.Engines - b.Healthy) - (a.Engines - a.Healthy) })
 	}
 	p.Applications = used[:min(len(used), homeApplications)]
+	return err
+}
+
+func (p *homePage) loadFailing() error {
+	if p.Cluster.Counts.EnginesFailing == 0 {
+		return nil
+	}
+
+	all, err := api.All(p.ctx(), p.api.Engines)
+	p.Failing = map[string]int{}
+	for _, e := range all.Items {
+		if e.Failing {
+			p.Failing[e.Application]++
+		}
+	}
 	return err
 }
 

@@ -259,6 +259,8 @@ func (v *request) EngineBadge(e api.Engine) badge {
 		return badge{"", "wait", e.Name}
 	case e.Health != peer.Healthy:
 		return badge{"bad", "bad", e.Name + ", " + v.word(string(e.Health))}
+	case e.Failing:
+		return badge{"warn", "warn", e.Name + ", " + v.T("failing")}
 	case e.State == peer.StateDraining:
 		return badge{"", "pause", e.Name + ", " + v.T("draining")}
 	}

@@ -25,10 +25,12 @@ func sessions(v *request) (*pageModel, error) {
 	p := &sessionsPage{request: v}
 	filter, open := api.SessionFilter{User: v.Query("user"), Document: v.Query("document")}, v.Cluster.Counts.Sessions
 	filter.Application = v.Query("application")
+	isWhole := filter == (api.SessionFilter{}) && v.Query("search") == "" // Otherwise the totals count only the matches.
+
 	var err error
 	p.Sessions, p.Finder, err = find(v, func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
 		l, err := v.api.Sessions(ctx, filter, append(opts, api.Soon())...)
-		if p.Gathered = gatheredOf(v, l); filter == (api.SessionFilter{}) && isCounted(l) {
+		if p.Gathered = gatheredOf(v, l); isWhole && isCounted(l) {
 			open = l.Totals.All
 		}
 		return l, err

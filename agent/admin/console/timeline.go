@@ -18,6 +18,7 @@ import (
 type day struct {
 	Title    string
 	Summary  string // description for screen readers
+	AsOf     string // says when the latest values end, which may be minutes ago
 	Steps    int
 	Step     int // length of one step, in minutes
 	From     int // start of the chart, in minutes after midnight
@@ -139,6 +140,7 @@ func (v *request) newDay(f api.Figures, table string, due []api.Task) *day {
 		From: s.from.Hour()*60 + s.from.Minute(),
 		Step: int(f.Step.D() / time.Minute), Share: s.now / 10, Axis: s.axis(), Table: table, scale: s, due: due,
 	}
+	d.AsOf = v.T("as of %s", v.When(f.From.Add(time.Duration(len(f.Sessions))*f.Step.D())))
 	d.Title = v.T("Since %s", v.When(f.From))
 	for _, p := range v.periods() {
 		// The minutes that are not recorded yet shorten every period a little.
@@ -158,7 +160,7 @@ func (v *request) addFigures(d *day, f api.Figures, of api.FiguresFilter) {
 			return
 		}
 		text, now := steps(values)
-		altText := v.T("%s: peak %d%s, now %s%s", name, max(0, slices.Max(values)), unit, cmp.Or(now, "-"), unit)
+		altText := v.T("%s: peak %d%s, latest %s%s", name, max(0, slices.Max(values)), unit, cmp.Or(now, "-"), unit)
 		picture := d.scale.draw("img", altText, height, v.valueAxis(scaleTop(values), height)+shapes(values, height))
 		d.Lanes = append(d.Lanes, lane{Name: name, Now: now, Unit: unit, Values: text, Picture: picture})
 	}

@@ -18,7 +18,7 @@ import (
 // hiddenCauseWarnings returns the warnings for the hidden causes that only this node can see, or else for those of the whole cluster.
 func (s State) hiddenCauseWarnings(local bool) (out []api.Warning) {
 	// A node without a central node may have an outdated state.
-	if !s.Raft.Quorum || len(s.Local.Causes) == 0 || s.expectsNoUsers() {
+	if !s.Raft.Quorum || len(s.Local.Causes) == 0 || !s.View.ExpectsUsers() {
 		return nil
 	}
 

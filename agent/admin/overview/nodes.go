@@ -18,7 +18,12 @@ import (
 // BuildNodes builds a new list of all members, sorted by name. Unlike State.Nodes, the result may be modified.
 func BuildNodes(s State) []api.Node {
 	rows := slices.Clone(s.members())
-	slices.SortFunc(rows, func(a, b *fsm.Node) int { return strings.Compare(a.Name, b.Name) })
+	keys := make(map[*fsm.Node]string, len(rows))
+	for _, n := range rows {
+		keys[n] = rest.NameKey(n.Name)
+	}
+	slices.SortFunc(rows, func(a, b *fsm.Node) int { return strings.Compare(keys[a], keys[b]) })
+
 	out, rules := make([]api.Node, len(rows)), engineRulesIn(s.View)
 	for i, r := range rows {
 		out[i] = nodeOf(&s, r, rules)
@@ -152,6 +157,10 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 		if e.Health == peer.Dead {
 			e.Usage = api.Usage{} // A dead engine has no load. Its remaining signals describe only the machine.
 		}
+		_, failsUsers := s.failing()[s.engineKey(e.ID)]
+		reported, _ := p.Load.Engine(e.Name)
+		e.Failing = e.Health == peer.Healthy && (failsUsers || reported.Usage.Failures == peer.FailuresConfirmed)
+
 		wish := rules.wishes.Of(e.ID)
 		e.State, e.StateReason, e.Weight, e.Row = wish.State, wish.Reason, wish.Weight, rest.RowOf(wish.Meta)
 		if slices.ContainsFunc(rules.shared, func(shared fsm.SharedEngine) bool { return shared.Name == e.Name && shared.Unlicensed }) {

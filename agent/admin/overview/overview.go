@@ -105,6 +105,7 @@ type clusterLists struct {
 	Nodes    func() []api.Node  // sorted by name
 	Counts   func() api.Counts
 	Routes   func() routes.Table
+	failing  func() failingEngines
 	warnings func() []api.Warning
 
 	newUsers  func() api.NewUsers
@@ -118,6 +119,7 @@ func newClusterLists(s State) *clusterLists {
 	l.Routes = sync.OnceValue(func() routes.Table {
 		return routes.Build(s.View.SharedEngines(), s.members(), func(id peer.ID) peer.Peer { return *s.Peers.Of(id) })
 	})
+	l.failing = sync.OnceValue(func() failingEngines { return failingOf(s) })
 	l.Nodes = sync.OnceValue(func() []api.Node { return BuildNodes(s) })
 	l.Counts = sync.OnceValue(func() api.Counts { return countsOf(s) })
 	l.warnings = sync.OnceValue(s.collectWarnings)

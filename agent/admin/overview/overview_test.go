@@ -152,6 +152,7 @@ func TestEnginesOfLostNodesShowNoLoad(t *testing.T) {
 			View:  fsm.New(fsm.Options{}).View(),
 			Peers: PeersByID{statetest.N2: {ID: statetest.N2, Status: status, Load: load}}, Self: statetest.N1,
 		}
+		s.clusterLists = newClusterLists(s)
 		got := enginesOf(&s, &fsm.Node{ID: statetest.N2, Name: "beta", Engines: []string{"r"}}, engineRules{})
 		if len(got) != 1 || got[0].Health != want.Health || got[0].Sessions != want.Sessions || got[0].InFlight != want.InFlight {
 			t.Errorf("enginesOf a %s node = %+v, want the health and load of %+v", status, got, want)

@@ -31,19 +31,41 @@ func (s State) quorum() placement.Quorum {
 	return q
 }
 
-// cannotReach returns the voters to which a voter reports a broken link.
+// cannotReach returns the running voters to which a running voter reports a broken link.
 func (s State) cannotReach(id peer.ID) []peer.ID {
-	p := s.Peers.Of(id)
-	isReporting := p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect
-	if !isReporting || !slices.Contains(s.Raft.Voters, id) {
+	isOut := func(id peer.ID) bool {
+		status := s.Peers.Of(id).Status
+		return status != peer.StatusAlive && status != peer.StatusSuspect || !slices.Contains(s.Raft.Voters, id)
+	}
+	if isOut(id) {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(p.Load.BrokenLinks), func(other peer.ID) bool { return !slices.Contains(s.Raft.Voters, other) })
+	return slices.DeleteFunc(slices.Clone(s.Peers.Of(id).Load.BrokenLinks), isOut)
+}
+
+// awaitingVotes counts the running nodes that the central node is going to make voters. A node that has just joined counts as running.
+func (s State) awaitingVotes() (n int) {
+	var servers []placement.Server
+	for _, node := range s.Nodes() {
+		if node.Class == peer.ClassServer {
+			isRunning := node.Status != peer.StatusFailed && node.Status != peer.StatusLeft
+			servers = append(servers, placement.Server{
+				ID: node.ID, Voter: node.Voter, Leader: node.Central, Alive: node.Voter || isRunning, Site: node.Site,
+			})
+		}
+	}
+
+	for _, id := range placement.Voters(servers) {
+		if !slices.Contains(s.Raft.Voters, id) {
+			n++
+		}
+	}
+	return n
 }
 
 func (s State) servers() api.Servers {
 	q := s.quorum()
-	out := api.Servers{Voters: q.Voters, Reachable: len(q.Up), BrokenLinks: len(q.Broken)}
+	out := api.Servers{Voters: q.Voters, Reachable: len(q.Up), BrokenLinks: len(q.Broken), Awaiting: s.awaitingVotes()}
 	if s.Raft.Quorum {
 		out.Survives = max(q.Survives(), 0)
 	}

@@ -142,6 +142,9 @@ func countsOf(s State) api.Counts {
 			if e.Health == peer.Healthy && alive {
 				n.EnginesHealthy++
 			}
+			if e.Failing && alive {
+				n.EnginesFailing++
+			}
 			if node.Status == peer.StatusAlive || node.Status == peer.StatusSuspect {
 				n.Sessions += e.Sessions // Lost nodes are skipped, because their sessions have moved.
 			}

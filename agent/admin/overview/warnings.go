@@ -240,7 +240,7 @@ const newUsersPage = "docs/operate/runbook.md#new-users-are-refused"
 // door.
 func (s State) newUserWarnings() []api.Warning {
 	all := s.newUsers()
-	if len(all.Refused) == 0 || s.expectsNoUsers() {
+	if len(all.Refused) == 0 || !s.View.ExpectsUsers() {
 		return nil
 	}
 	first := all.Refused[0].Reason
@@ -257,12 +257,6 @@ func (s State) newUserWarnings() []api.Warning {
 		out = append(out, w)
 	}
 	return out
-}
-
-// expectsNoUsers reports whether the cluster is used only for files or tasks.
-func (s State) expectsNoUsers() bool {
-	hasEngine := slices.ContainsFunc(s.View.Nodes(), func(n *fsm.Node) bool { return len(n.Engines) > 0 })
-	return !hasEngine && len(s.View.Applications()) == 0 && len(s.View.Libraries())+len(s.View.Tasks()) > 0
 }
 
 // electionTime is how long the lack of a leader is considered an ordinary election.
@@ -446,9 +440,8 @@ func (s State) engineWarnings(n api.Node, load peer.Load) []api.Warning {
 			object.Name, what, drain = e.Name, "engine "+e.Name, "usher node drain --engine "+e.Name
 		}
 		reported, _ := load.Engine(e.Name)
-		if e.Health == peer.Healthy && reported.Usage.Failures == peer.FailuresConfirmed {
-			out = append(out, NewWarning(api.WarnEngineFailing, object,
-				what+" passes its health probe, but responds to most new users with 404, 410, 429 or 5xx",
+		if e.Failing {
+			out = append(out, NewWarning(api.WarnEngineFailing, object, what+" passes its health probe, but "+s.failureText(e.ID),
 				"check the engine's log; to keep new users away, run "+drain))
 		}
 		if ends := reported.CertificateEnds; ends != 0 {

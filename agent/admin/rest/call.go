@@ -266,7 +266,7 @@ func (p *StreamWriter) Write(b []byte) (int, error) {
 }
 
 // ByName compares nodes by name.
-func ByName(a, b api.Ref) int { return cmp.Compare(a.Name, b.Name) }
+func ByName(a, b api.Ref) int { return cmp.Compare(NameKey(a.Name), NameKey(b.Name)) }
 
 // MapOf converts stored pairs to a map.
 func MapOf(pairs []fsm.Pair) map[string]string {

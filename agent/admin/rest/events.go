@@ -77,8 +77,12 @@ func streamEvents(c *Call) {
 	c.SetView(v)
 	c.seenStatus = c.s.cfg.StatusDigest()
 	st := newEventStream(c)
-	if resumed && after != v.Revision() {
+	switch {
+	case !resumed:
+	case after != v.Revision():
 		st.sendEvent(api.Event{Revision: v.Revision(), Tables: EventTables()})
+	default: // A node may have failed meanwhile, which changes no revision.
+		st.sendEvent(api.Event{Revision: after, Tables: []string{"nodes"}, Since: after})
 	}
 	c.View, c.viewSet = fsm.View{}, false // Otherwise the stream would keep the old state in memory.
 	st.after = v.Revision()

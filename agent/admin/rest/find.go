@@ -2,8 +2,10 @@ package rest
 
 import (
 	"encoding/binary"
+	"fmt"
 	"maps"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -91,6 +93,13 @@ func appendColumn[R any](dst []byte, column func(R) string, descending bool, r R
 // NumberKey encodes a number so that string order equals numeric order.
 func NumberKey(n int64) string {
 	return string(binary.BigEndian.AppendUint64(nil, uint64(n)^(1<<63)))
+}
+
+var digits = regexp.MustCompile(`\d+`)
+
+// NameKey encodes a name so that the numbers in it sort by their value: n2 before n10. Different names keep different keys.
+func NameKey(name string) string {
+	return digits.ReplaceAllStringFunc(name, func(number string) string { return fmt.Sprintf("%02d%s", len(number), number) })
 }
 
 // LastKey sorts after the key of every other number or time.

@@ -3,6 +3,10 @@ package locale
 // germanConsoleNodes returns the translations for the console's pages on nodes, warnings and libraries.
 func germanConsoleNodes() map[string]string {
 	return map[string]string{
+		"failing":                               "fehlerhaft",
+		"%d of %d failing":                      "%d von %d fehlerhaft",
+		"It has no quorum, so it is read-only.": "Er hat kein Quorum und ist deshalb schreibgeschützt.",
+
 		"The open session continues, unless you choose below to move it.":      "Die offene Sitzung läuft weiter, sofern Sie sie unten nicht verschieben lassen.",
 		"The %s open sessions continue, unless you choose below to move them.": "Die %s offenen Sitzungen laufen weiter, sofern Sie sie unten nicht verschieben lassen.",
 		"%d %% of quota":                         "%d %% des Kontingents",

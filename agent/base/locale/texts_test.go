@@ -34,7 +34,8 @@ func TestGermanCatalogMatchesTheTextsInUse(t *testing.T) {
 	}
 	de := catalogues["de"]
 	for _, pattern := range []string{
-		"locale.go", "../../engine/apps/page.go", "../../door/*.go", problemFile, "../../door/signin/*.go", "../../door/portal/*.go",
+		"locale.go", "../../engine/apps/page.go", "../../door/*.go", problemFile, "../../door/page/seat.go", "../../door/signin/*.go",
+		"../../door/portal/*.go",
 		"../../door/portal/*.html", "../../door/ending/*.go", "../../admin/console/*.go", "../../admin/console/pages/*.html",
 		"../../admin/safeguard/*.go", "../../admin/access/leaver.go", "../../admin/access/losses.go",
 	} {

@@ -62,7 +62,7 @@ func (c *Central) WhyNeeded(ctx context.Context, id peer.ID) string {
 	stay := slices.DeleteFunc(st.Voters, func(v peer.ID) bool {
 		return v == id || c.Node.View().Node(v) == nil // also skip removed nodes that are still in Raft
 	})
-	voters, alive := len(stay), c.Store.Answering(ctx, stay)
+	voters, alive := len(stay), c.countAlive(ctx, stay, st.Leader)
 	links := placement.Quorum{Voters: voters}
 	for _, v := range stay {
 		p := c.Nodes.Peer(v)
@@ -89,4 +89,26 @@ func (c *Central) WhyNeeded(ctx context.Context, id peer.ID) string {
 			"links that usher central show names"
 	}
 	return ""
+}
+
+// countAlive returns how many of the voters are running. It asks each one, because gossip is slow to notice a failure. Across a broken
+// link it cannot, so it takes the central node's word, as the commands do.
+func (c *Central) countAlive(ctx context.Context, voters []peer.ID, leader peer.ID) (alive int) {
+	self := c.Nodes.Peer(c.Node.Self)
+	unreachable := c.Nodes.Peer(leader).Load.Unreachable
+
+	var asked []peer.ID
+	for _, id := range voters {
+		p := c.Nodes.Peer(id)
+		isCutOff := slices.Contains(self.Load.BrokenLinks, id) || slices.Contains(p.Load.BrokenLinks, self.ID)
+		isRunning := p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect
+		hasWitness := leader != "" && leader != self.ID && leader != id
+		switch {
+		case !isCutOff || !hasWitness:
+			asked = append(asked, id)
+		case isRunning && !slices.Contains(unreachable, id):
+			alive++
+		}
+	}
+	return alive + c.Store.Answering(ctx, asked)
 }

@@ -2,11 +2,16 @@ package member
 
 import (
 	"context"
+	"errors"
+	"io/fs"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
@@ -16,92 +21,155 @@ const (
 	linkInterval = 20 * time.Second // between checks while all links work
 	linkRetry    = 3 * time.Second  // between checks while one fails
 	linkTimeout  = 4 * time.Second
-	linkPatience = 15 * time.Second // how long a link must fail; gossip declares a node failed sooner
+	linkPatience = 15 * time.Second // how long a link must fail
+	linkReports  = 5                // the load reports that the other node must make meanwhile, which show that it is running
 )
+
+const maxLinksFile = 4 << 10
 
 // Links finds the voters to which this voter cannot connect although they are running. Neither Raft nor gossip shows that: followers do
 // not call each other until an election, and gossip goes around a broken link.
+//
+// A link stays broken until a connection succeeds or one of its ends loses its vote, even if either restarts.
 type Links struct {
-	Nodes  *Dialer
-	Voters func() []peer.ID
+	nodes  *Dialer
+	voters func() []peer.ID
+	file   string
 
-	broken atomic.Pointer[[]peer.ID]
+	broken   atomic.Pointer[[]peer.ID]
+	suspects map[peer.ID]linkFailure // only Run uses it
 }
 
 // linkFailure is an unbroken series of failed checks of one start of a node.
 type linkFailure struct {
-	boot  uint64
-	since time.Time
+	boot, seq uint64 // seq is that of its load report at the first check
+	since     time.Time
+}
+
+// linkCheck is the result of one attempt to connect to a node.
+type linkCheck struct {
+	peer.Peer
+	works bool
+}
+
+// NewLinks returns the checker of a node's links. It begins with the broken ones that the last start has left in file.
+func NewLinks(nodes *Dialer, voters func() []peer.ID, file string) *Links {
+	l := &Links{nodes: nodes, voters: voters, file: file}
+
+	text, err := durable.ReadFile(file, maxLinksFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		nodes.Log.Warn().Err(err).Msg("cannot read which links were broken; checking them again")
+	}
+
+	var broken []peer.ID
+	for id := range strings.FieldsSeq(string(text)) {
+		if peer.ID(id).Valid() {
+			broken = append(broken, peer.ID(id))
+		}
+	}
+	l.broken.Store(&broken)
+	return l
 }
 
 // Broken returns the value of peer.Load.BrokenLinks. It must not be modified.
-func (l *Links) Broken() []peer.ID {
-	if all := l.broken.Load(); all != nil {
-		return *all
-	}
-	return nil
-}
+func (l *Links) Broken() []peer.ID { return *l.broken.Load() }
 
 // Run checks the links until ctx ends.
 func (l *Links) Run(ctx context.Context) error {
-	var failures map[peer.ID]linkFailure
-	for {
-		pause := linkInterval
-		if len(failures) > 0 {
-			pause = linkRetry
-		}
+	for pause := linkRetry; ; {
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
 			return nil
 		}
 
-		var broken []peer.ID
-		known := failures
-		failures = map[peer.ID]linkFailure{}
-		for _, p := range l.failing(ctx) {
-			f, isKnown := known[p.ID]
-			if !isKnown || f.boot != p.Boot {
-				f = linkFailure{p.Boot, time.Now()}
-			}
-
-			failures[p.ID] = f
-			if time.Since(f.since) >= linkPatience {
-				broken = append(broken, p.ID)
-			}
+		// The agent may not have Raft's configuration yet, and its own shutdown fails every check.
+		voters := l.voters()
+		checks := l.check(ctx, voters)
+		if len(voters) == 0 || ctx.Err() != nil {
+			continue
 		}
-		l.broken.Store(&broken)
+		l.save(l.advance(voters, checks, time.Now()))
+
+		pause = linkInterval
+		if len(l.suspects)+len(l.Broken()) > 0 {
+			pause = linkRetry
+		}
 	}
 }
 
-// failing returns the other voters that accept no new connection from this one. It omits those that gossip knows to be down.
-func (l *Links) failing(ctx context.Context) []peer.Peer {
-	voters := l.Voters()
-	if !slices.Contains(voters, l.Nodes.Self) {
+// advance returns the links that are broken after a round of checks, sorted, and updates the suspects.
+func (l *Links) advance(voters []peer.ID, checks []linkCheck, now time.Time) []peer.ID {
+	broken := map[peer.ID]bool{}
+	for _, id := range l.Broken() {
+		if slices.Contains(voters, id) && slices.Contains(voters, l.nodes.Self) {
+			broken[id] = true
+		}
+	}
+
+	known := l.suspects
+	l.suspects = map[peer.ID]linkFailure{}
+	for _, c := range checks {
+		if c.works {
+			delete(broken, c.ID)
+			continue
+		}
+
+		// A node that has restarted may merely have been down at the earlier checks.
+		f, isKnown := known[c.ID]
+		if !isKnown || f.boot != c.Boot {
+			f = linkFailure{c.Boot, c.Load.Seq, now}
+		}
+		l.suspects[c.ID] = f
+		if now.Sub(f.since) >= linkPatience && c.Load.Seq >= f.seq+linkReports {
+			broken[c.ID] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(broken))
+}
+
+// save publishes the broken links, and keeps them for the next start.
+func (l *Links) save(broken []peer.ID) {
+	if slices.Equal(broken, l.Broken()) {
+		return
+	}
+	l.broken.Store(&broken)
+
+	var text []byte
+	for _, id := range broken {
+		text = append(append(text, id...), '\n')
+	}
+	if err := durable.WriteFile(l.file, text); err != nil {
+		l.nodes.Log.Warn().Err(err).Msg("cannot record which links are broken")
+	}
+}
+
+// check opens a connection to each other voter, if this node is one. It omits those that gossip knows to be down.
+func (l *Links) check(ctx context.Context, voters []peer.ID) []linkCheck {
+	if !slices.Contains(voters, l.nodes.Self) {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
 	defer cancel()
 
-	failed := make([]peer.Peer, len(voters))
+	checks := make([]linkCheck, len(voters))
 	var wg sync.WaitGroup
 	for i, id := range voters {
-		p := l.Nodes.Peer(id)
-		if id == l.Nodes.Self || p.Status != peer.StatusAlive && p.Status != peer.StatusSuspect {
+		p := l.nodes.Peer(id)
+		if id == l.nodes.Self || p.Status != peer.StatusAlive && p.Status != peer.StatusSuspect {
 			continue
 		}
 
 		wg.Go(func() {
-			conn, err := l.Nodes.Port.Dial(ctx, transport.Target{ID: id, Addr: p.Addr}, transport.ProtoGossip)
-			if err != nil {
-				failed[i] = p
-				return
+			conn, err := l.nodes.Port.Dial(ctx, transport.Target{ID: id, Addr: p.Addr}, transport.ProtoGossip)
+			checks[i] = linkCheck{p, err == nil}
+			if err == nil {
+				conn.Close()
 			}
-			conn.Close()
 		})
 	}
 	wg.Wait()
 
-	return slices.DeleteFunc(failed, func(p peer.Peer) bool { return p.ID == "" })
+	return slices.DeleteFunc(checks, func(c linkCheck) bool { return c.ID == "" })
 }

@@ -77,13 +77,14 @@ func encodeReport(r report) []byte {
 
 // optionalParts encodes what follows the engines in a report. New parts may only be appended.
 func optionalParts(l peer.Load) [][]byte {
-	var usages, lists, traced, certificates []byte
+	var usages, lists, traced, certificates, outcomes []byte
 	var noReload, fromCluster, builtin, tripped, failures uint64 // failures has two bits for each engine, and the others have one
 	for i, e := range l.Engines {
 		usages = appendUsage(usages, e.Usage)
 		lists = binary.AppendUvarint(lists, e.ListHash)
 		traced = binary.AppendUvarint(traced, uint64(e.Traced))
 		certificates = binary.AppendUvarint(certificates, uint64(e.CertificateEnds))
+		outcomes = appendOutcomes(outcomes, e.Outcomes)
 		failures |= uint64(e.Usage.Failures) << (2 * i)
 		noReload |= bit(e.NoReload) << i
 		fromCluster |= bit(e.FromCluster) << i
@@ -104,7 +105,7 @@ func optionalParts(l peer.Load) [][]byte {
 	return [][]byte{
 		appendString(nil, l.Refuses), minute, alarms, usages, lists, edges,
 		uvarints(noReload), uvarints(bit(l.DoorDown)), uvarints(failures), uvarints(fromCluster), uvarints(builtin), traced,
-		uvarints(bit(l.DiskHangs)), certificates, causes, appendIDs(nil, l.BrokenLinks), uvarints(tripped),
+		uvarints(bit(l.DiskHangs)), certificates, causes, appendIDs(nil, l.BrokenLinks), uvarints(tripped), outcomes,
 	}
 }
 
@@ -242,10 +243,39 @@ func decodeReport(b []byte) (report, error) {
 			r.Load.Engines[i].Tripped = tripped>>i&1 != 0
 		}
 	}
+	if d.err == nil && len(d.b) > 0 {
+		for i := range r.Load.Engines {
+			r.Load.Engines[i].Outcomes = decodeOutcomes(&d)
+		}
+	}
 	if d.err != nil {
 		return report{}, d.err
 	}
 	return r, nil
+}
+
+// appendOutcomes encodes o. The clients follow only if there are failures.
+func appendOutcomes(b []byte, o peer.Outcomes) []byte {
+	count := func(n int) uint64 { return uint64(clamp(n, 0, math.MaxInt32)) } //nolint:gosec // it is not negative
+	b = append(b, uvarints(count(o.Requests), count(o.Failures))...)
+	if o.Failures > 0 {
+		for _, c := range o.Worst {
+			b = append(b, uvarints(uint64(c.Client), count(c.Failures))...)
+		}
+	}
+	return b
+}
+
+//nolint:gosec // The decoder checks each limit.
+func decodeOutcomes(d *decoder) peer.Outcomes {
+	count := func() int { return int(d.uint("count of requests", math.MaxInt32)) }
+	o := peer.Outcomes{Requests: count(), Failures: count()}
+	if o.Failures > 0 {
+		for i := range o.Worst {
+			o.Worst[i] = peer.ClientFailures{Client: uint16(d.uint("client", math.MaxUint16)), Failures: count()}
+		}
+	}
+	return o
 }
 
 func decodeAlarms(d *decoder, l *peer.Load) {

@@ -59,12 +59,14 @@ func (r report) resembles(old report) bool {
 	return !changed && sameMachine && sameDoor && sameUsage
 }
 
-// sameNews compares two engine loads. It ignores the averages in Usage, which drift even while an engine is idle.
+// sameNews compares two engine loads. It ignores the averages in Usage, which drift even while an engine is idle, and Outcomes, which no
+// door uses.
 func sameNews(a, b peer.EngineLoad) bool {
 	news := func(u peer.Usage) peer.Usage {
 		return peer.Usage{Saturated: u.Saturated, Work: peer.Work{Failures: u.Failures}}
 	}
 	a.Usage, b.Usage = news(a.Usage), news(b.Usage)
+	a.Outcomes = b.Outcomes
 	return reflect.DeepEqual(a, b)
 }
 
@@ -290,14 +292,16 @@ func (r *reports) mergeState(b []byte) {
 	}
 }
 
-// load returns the newest load of one boot of a node, or the zero value if there is none.
+// load returns the newest load of one boot of a node. If there is none, it has only the broken links of the last boot, because a restart
+// does not repair them.
 func (r *reports) load(id peer.ID, boot uint64) peer.Load {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if k, ok := r.byNode[id]; ok && k.Boot == boot {
+	k := r.byNode[id]
+	if k.Boot == boot {
 		return k.Load
 	}
-	return peer.Load{}
+	return peer.Load{BrokenLinks: k.Load.BrokenLinks}
 }
 
 // prune deletes the reports of nodes that are not in peers. It spares recent reports, because their node may not have been

@@ -351,6 +351,7 @@ func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	refusing.Load.Engines[0].FromCluster, refusing.Load.Engines[0].Builtin = true, true
 	refusing.Load.Engines[0].Traced, refusing.Load.Engines[0].Tripped = 7, true
 	refusing.Load.Engines[0].CertificateEnds = 1 << 31
+	refusing.Load.Engines[0].Outcomes = peer.NewOutcomes(91, 56, map[uint16]int{65535: 50, 0: 6})
 	refusing.Load.DiskHangs = true
 	refusing.Load.Causes = peer.Causes{peer.CauseSeats}
 	refusing.Load.BrokenLinks = []peer.ID{refusing.ID}

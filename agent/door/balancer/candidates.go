@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/placement"
@@ -200,7 +201,7 @@ func (s closedEngines) without(cs []placement.Candidate, answers []Response) []p
 	})
 }
 
-// String summarizes the reasons for users, as in "2 draining, 1 full". It returns "" if there are none.
+// String summarizes the reasons for operators, as in "2 draining, 1 full". It returns "" if there are none.
 func (s closedEngines) String() string {
 	words := []string{"draining", "standby", "full", "busy", "unhealthy", "dead", "unreachable"}
 	counts := make([]int, len(words))
@@ -218,7 +219,7 @@ func (s closedEngines) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// reasonWord returns the word that users see for a reason, or "" if the reason applies to only one request.
+// reasonWord returns the word that operators see for a reason, or "" if the reason applies to only one request.
 func reasonWord(r placement.Reason) string {
 	switch r {
 	case placement.NodeDraining:
@@ -239,11 +240,12 @@ func reasonWord(r placement.Reason) string {
 	return ""
 }
 
-// problemNoPlace is page.NoEngine with the reason.
+// problemNoPlace is page.NoEngine with the reason. Only programs and operators get that, because it would not help a user in a browser.
 func problemNoPlace(s closedEngines) *page.Problem {
 	p := *page.NoEngine
 	if why := s.String(); why != "" {
 		p.Title = "No engine accepts new sessions: " + why + ". Please try again."
+		p.TitleIn = func(l locale.Locale) string { return l.T(page.NoEngine.Title) }
 	}
 	for _, reason := range s {
 		p.EnginesDown = p.EnginesDown || reason == placement.Dead || reason == placement.Unhealthy

@@ -31,7 +31,8 @@ type Problem struct {
 
 	Reason string // the cause, for operators only; "" if Title states it
 
-	EnginesDown bool // with NoEngine: an engine is dead or unhealthy, and so may be restarting
+	OffersSessions bool // it may help to end another of the user's sessions, so the page links to them
+	EnginesDown    bool // with NoEngine: an engine is dead or unhealthy, and so may be restarting
 }
 
 // The fixed error responses. They reveal no nodes, addresses or internal errors.
@@ -109,11 +110,13 @@ var (
 	}
 	NoEngine = &Problem{
 		Status: http.StatusServiceUnavailable, Code: "no_engine",
-		Title: "No engine is available for a new session. Please try again.", RetryAfter: 5 * time.Second,
+		Title: "This application cannot take new users right now. Please try again in a few minutes, and tell your administrator " +
+			"if that does not help.",
+		RetryAfter: 5 * time.Second,
 	}
 	HomeUnavailable = &Problem{
 		Status: http.StatusServiceUnavailable, Code: "home_unavailable",
-		Title: "The node that holds this document's data is not available. Please try again.", RetryAfter: 5 * time.Second,
+		Title: "This document's data is not available right now. Please try again.", RetryAfter: 5 * time.Second,
 	}
 	NameTooLong = &Problem{
 		Status: http.StatusRequestURITooLong, Code: "name_too_long",
@@ -121,7 +124,7 @@ var (
 	}
 	EngineUnreachable = &Problem{
 		Status: http.StatusServiceUnavailable, Code: "engine_unreachable",
-		Title: "The engine is not accepting connections. Please try again.", RetryAfter: 2 * time.Second,
+		Title: "The application is too busy or unreachable. Please try again.", RetryAfter: 2 * time.Second,
 	}
 	PageEnded       = &Problem{Status: http.StatusGone, Code: "page_ended", Title: "This page's session has ended."}
 	PageUnreachable = &Problem{
@@ -178,6 +181,9 @@ func NoEngineAllowed(by string) *Problem {
 	return &Problem{
 		Status: http.StatusServiceUnavailable, Code: "no_engine_allowed",
 		Title: "The rule " + by + " excludes all engines for this request.", RetryAfter: 30 * time.Second,
+		TitleIn: func(l locale.Locale) string {
+			return l.T("No server may open this page for you, because of the rule %s. Please tell your administrator.", by)
+		},
 	}
 }
 
@@ -185,7 +191,7 @@ func NoEngineAllowed(by string) *Problem {
 func EngineDead(left time.Duration) *Problem {
 	return &Problem{
 		Status: http.StatusServiceUnavailable, Code: "engine_dead",
-		Title: "The engine has stopped and may be restarting. Please try again in a moment.", RetryAfter: max(left, time.Second),
+		Title: "The application has stopped and may be restarting. Please try again in a moment.", RetryAfter: max(left, time.Second),
 	}
 }
 
@@ -218,7 +224,8 @@ func (p *Problem) page(id string, l locale.Locale) *Page {
 	if p.TitleIn != nil {
 		text = p.TitleIn(l)
 	}
-	if text == p.Title { // The text has no translation, so use English throughout instead of mixing languages.
+	// If the text has no translation, use English throughout instead of mixing languages.
+	if text == p.Title || l.Language == "en" {
 		heading, l = http.StatusText(p.Status), locale.Locale{}
 	}
 	switch {

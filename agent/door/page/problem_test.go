@@ -35,11 +35,12 @@ func TestOnlyHTMLErrorPagesAreTranslated(t *testing.T) {
 		problem                *Problem
 		want                   []string
 	}{
-		{"German", "text/html", "de-AT", HomeUnavailable, []string{`lang="de"`, "Fehler 503", "Der Knoten", "Erneut versuchen", "Anfrage id"}},
-		{"another language", "text/html", "fr", HomeUnavailable, []string{`lang="en"`, "Service Unavailable", "The node", "Try again"}},
+		{"German", "text/html", "de-AT", HomeUnavailable, []string{`lang="de"`, "Fehler 503", "Die Daten", "Erneut versuchen", "Anfrage id"}},
+		{"another language", "text/html", "fr", HomeUnavailable, []string{`lang="en"`, "Service Unavailable", "not available", "Try again"}},
 		{"value in German", "text/html", "de", withValue, []string{"Zugriff verweigert", "die Anwendung „&lt;b&gt;%d“", "Anmelden"}},
 		{"value in English", "text/html", "en", withValue, []string{"Access denied", "the application “&lt;b&gt;%d”", "Sign in"}},
-		{"no translation", "text/html", "de", NoEngineAllowed("r"), []string{`lang="en"`, "The rule r", "Try again", "Request id"}},
+		{"no translation", "text/html", "de", &Problem{Status: 503, Title: "Other.", RetryAfter: 1}, []string{`lang="en"`, "Try again"}},
+		{"a rule in German", "text/html", "de", NoEngineAllowed("r"), []string{`lang="de"`, "Regel r"}},
 		{"administrator's text", "text/html", "de", &Problem{Status: 503, Title: "Try again", Custom: true}, []string{"<html>", "<h1>Try again"}},
 		{"JSON", "application/json", "de", NoEngine, []string{NoEngine.Title}},
 		{"plain text", "", "de", NoEngine, []string{NoEngine.Title}},

@@ -66,6 +66,9 @@ type ownerTries struct {
 // waits for its engine has chosen its route.
 func (v *Visit) HasSpare() bool { return v.Spare != nil && v.last == nil && v.waitUntil.IsZero() }
 
+// IsLastTry reports whether the request is being repeated because its engine has closed a connection, and will not wait for a restart.
+func (v *Visit) IsLastTry() bool { return v.WasClosed && !v.isUnread }
+
 // Facts is a failure, and what the door knows at that moment. A failure without a route means that no engine was found.
 type Facts struct {
 	session.Failure

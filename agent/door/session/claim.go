@@ -119,6 +119,7 @@ type Claim struct {
 	Siblings  string      // IDs of the browser's other sessions, separated by spaces
 	SeenHung  bool        // another route has found the engine hung
 	WasClosed bool        // the engine has closed a connection on this request, and may be about to close the other idle ones
+	IsLastTry bool        // with WasClosed: if this attempt fails too, the user gets an error
 	From      peer.ID     // the agent that sent the claim; not transmitted
 	Need      Need        // derived from the request; not transmitted
 	PlainGET  bool        // the request is a plain GET; not transmitted

@@ -208,6 +208,7 @@ func (e *LocalEngine) settled(door peer.ID, since Stamp, now int64) (settled, re
 func (e *LocalEngine) load(health peer.Health, now int64) peer.EngineLoad {
 	l := peer.EngineLoad{
 		Name: e.Name(), Health: health, Busy: health == peer.Unhealthy && e.Busy(), InFlight: int(e.inFlight.Load()), Permille: -1,
+		Outcomes: e.Recent.Outcomes(),
 	}
 	l.Usage.Work = e.Work.Read(now)
 	e.mu.Lock()

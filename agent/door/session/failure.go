@@ -1,15 +1,18 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -83,6 +86,8 @@ type NoSeat struct {
 	Text string
 	Free time.Duration // time until a seat may be free; 0 if unknown
 	Away bool          // the cluster was unreachable, so another node may have a seat
+
+	Cause fsm.SeatCause // "" from an agent of 0.11.0
 }
 
 func (e *NoSeat) Error() string { return e.Text }
@@ -103,11 +108,15 @@ func (e *NoSeat) Problem() *page.Problem {
 		p = *page.NoQuorum
 	}
 	p.RetryAfter = seatRetry
-	if e != nil {
-		p.Title = e.Text
-		if e.Free > 0 {
-			p.RetryAfter = min(e.Free, maxSeatRetry)
-		}
+	if e == nil {
+		return &p
+	}
+
+	p.Title = e.Text
+	p.TitleIn = func(l locale.Locale) string { return cmp.Or(page.SeatText(l, e.Cause, e.Free), l.T(e.Text)) }
+	p.OffersSessions = e.Cause == fsm.SeatsTaken || e.Cause.IsOwnSeat()
+	if e.Free > 0 {
+		p.RetryAfter = min(e.Free, maxSeatRetry)
 	}
 	return &p
 }
@@ -188,20 +197,6 @@ func (f *Failure) ForOwner() *Failure {
 		f.Refusal = RefusedUnreachable
 	}
 	return f
-}
-
-// IsEngineError reports whether an engine has received the request, and has failed to respond through no fault of the client or the agent.
-// wasClosed means that the engine has closed an earlier connection on the same request.
-func (f *Failure) IsEngineError(wasClosed bool) bool {
-	if !f.Sent || f.Unread || f.ClientGone || errors.Is(f.Err, upstream.ErrEnded) {
-		return false
-	}
-
-	// A request that fails twice is one error. Closing an idle connection often resets it, so of two resets the second counts.
-	if upstream.WasReset(f.Err) {
-		return !f.Stale
-	}
-	return !wasClosed
 }
 
 // Outcome classifies a failure for the circuit breaker. It returns Unclear for failures that the client may have caused, for

@@ -54,6 +54,7 @@ type Config struct {
 // Refusal is the error with which Admit reports that there is no seat. Its text is meant for the user.
 type Refusal struct {
 	Text        string
+	Cause       fsm.SeatCause // "" if unknown
 	Free        time.Duration // time until a seat may be free; 0 if unknown
 	Unreachable bool          // the cluster could not be reached
 }
@@ -72,7 +73,9 @@ type Allocator struct {
 	mu               sync.Mutex
 	queue            queue
 	lease            lease
-	unreachableSince time.Time // zero while the cluster is reachable
+	unreachableSince time.Time        // zero while the cluster is reachable
+	refused          *fsm.SeatRequest // the last one of a user without a seat; nil if there was none
+	refusedAt        time.Time
 
 	// Only Run uses the fields below. The times record when each condition was first seen.
 	orphans map[fsm.SessionID]time.Time // seats without a session
@@ -154,7 +157,7 @@ func (a *Allocator) admit(ctx context.Context, v fsm.View, s Session, known bool
 		return resultSeat, nil
 	case errors.As(err, &refused):
 		why := a.refusalIn(a.cfg.View(), s)
-		return resultNone, a.refusal(refused.Message, why)
+		return resultNone, a.refuse(s, refused.Message, why)
 	}
 	if why := a.admitOffline(v, s); why != nil {
 		a.SessionEnded(s.ID, true) // Give the seat back, in case the command was applied after all.
@@ -194,7 +197,7 @@ func (a *Allocator) refuseEarly(ctx context.Context, v fsm.View, s Session, curr
 		}
 	}
 	if why != nil {
-		return a.refusal(why.Text, why)
+		return a.refuse(s, why.Text, why)
 	}
 	return nil
 }
@@ -205,18 +208,43 @@ func (a *Allocator) takeCommand(s Session, machine string) *fsm.TakeSeat {
 
 // refusalIn returns why the state v has no seat for a session, or nil if it has one.
 func (a *Allocator) refusalIn(v fsm.View, s Session) *fsm.SeatRefusal {
-	_, why := v.SeatFor(fsm.SeatRequest{Node: a.cfg.Self, User: s.User, Document: s.Document, Machine: machineOf(v, s)}, a.now())
+	_, why := v.SeatFor(a.request(v, s), a.now())
 	return why
+}
+
+func (a *Allocator) request(v fsm.View, s Session) fsm.SeatRequest {
+	return fsm.SeatRequest{Node: a.cfg.Self, User: s.User, Document: s.Document, Machine: machineOf(v, s)}
 }
 
 func (a *Allocator) now() fsm.Stamp { return fsm.StampOf(a.cfg.Now()) }
 
-func (a *Allocator) refusal(text string, why *fsm.SeatRefusal) error {
+// refuse returns the *Refusal for a session, and remembers it for Refused. why is nil if this node's state does not explain it yet.
+func (a *Allocator) refuse(s Session, text string, why *fsm.SeatRefusal) error {
 	r := &Refusal{Text: fsm.Reword(text)}
-	if why != nil && why.Free > a.now() {
-		r.Free = time.Duration(why.Free - a.now())
+	if why != nil {
+		r.Cause, r.Free = why.Cause, time.Duration(max(why.Free-a.now(), 0))
+	}
+
+	if !r.Cause.IsOwnSeat() {
+		q := a.request(a.cfg.View(), s)
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.refused, a.refusedAt = &q, a.cfg.Now()
 	}
 	return r
+}
+
+// refusalLife is how long a refusal shows that new users are refused. It spans the gaps between the newcomers of a small site.
+const refusalLife = 15 * time.Minute
+
+// Refused returns the last request of a new user that has got no seat at this node, or nil if none is recent.
+func (a *Allocator) Refused() *fsm.SeatRequest {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.cfg.Now().Sub(a.refusedAt) >= refusalLife {
+		return nil
+	}
+	return a.refused
 }
 
 type metrics struct {

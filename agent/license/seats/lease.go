@@ -25,12 +25,12 @@ const offlineRetry = 10 * time.Second
 func (a *Allocator) admitOffline(v fsm.View, s Session) error {
 	if v.HasSeat(s.User, s.Document, a.now()) {
 		if why := a.refusalIn(v, s); why != nil {
-			return a.refusal(why.Text, why)
+			return a.refuse(s, why.Text, why)
 		}
 		return nil
 	}
 	if why := v.SeatsClosed(a.now()); why != nil {
-		return a.refusal(why.Text, why)
+		return a.refuse(s, why.Text, why)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -41,7 +41,7 @@ func (a *Allocator) admitOffline(v fsm.View, s Session) error {
 	}
 	return &Refusal{
 		Text: "No license seat can be assigned right now, because this node cannot reach the rest of its cluster.",
-		Free: offlineRetry, Unreachable: true,
+		Free: offlineRetry, Unreachable: true, Cause: fsm.SeatsUnknown,
 	}
 }
 

@@ -30,6 +30,7 @@ const (
 	Affinity     = "affinity"
 	Outputs      = "outputs"
 	LastRestart  = "last-restart" // text: a start's number, and how many pages its planned exit disconnected
+	BrokenLinks  = "broken-links" // text: the ID of a voter on each line
 	Outage       = "outage.json"
 	Logs         = "logs"
 	Snapshots    = "snapshots"
@@ -81,6 +82,8 @@ func Entries() []Entry {
 			Lost: "after the next restart, users whose sessions have expired and clients without cookies may reach another engine"},
 		{Name: Outputs, Holds: "the output of task runs", Lost: "that output is gone"},
 		{Name: LastRestart, Holds: "how many pages the last `usher node restart` disconnected", Lost: "no effect"},
+		{Name: BrokenLinks, Holds: "the voters to which this node [cannot connect](nodes.md#how-many-failures-the-cluster-survives)",
+			Lost: "a broken link is found again within a minute"},
 		{Name: Outage + "*", Holds: "a [loss of the quorum](warnings.md#without-a-quorum), until a central node has recorded it",
 			Lost: "receivers may not be notified of its end"},
 		{Name: Logs, Holds: "the [archived logs](warnings.md#archived-logs) of all nodes, and this node's lines that wait to be archived",

@@ -59,11 +59,11 @@ func (a *Applications) endMinute(minute int64) {
 	defer a.mu.Unlock()
 	all := map[string]*application{}
 	for name, own := range a.all() {
-		is := Count{own.answers.Times(), own.failures.Load()}
+		is := Count{Answers: own.answers.Times(), Failures: own.failures.Load()}
 		if took := is.Answers.since(own.before.Answers); took.Total() > 0 {
 			v := noRequests()
 			v[requests], v[failures] = int32(took.Total()), int32(is.Failures-own.before.Failures) //nolint:gosec // of one minute
-			v[half], v[most] = milliseconds(took.percentile(50)), milliseconds(took.percentile(95))
+			v[half], v[most] = milliseconds(took.percentile(50, 0)), milliseconds(took.percentile(95, 0))
 			own.before, own.busy = is, append(own.busy, slot{int32(minute), v})
 		}
 		if own.busy = slices.DeleteFunc(own.busy, func(s slot) bool { return int64(s.minute) <= minute-minutes }); len(own.busy) > 0 {

@@ -79,7 +79,7 @@ func TestMeterReportsTheLastCompleteMinute(t *testing.T) {
 	var failures uint64
 	at := time.Date(2030, 1, 2, 10, 0, 30, 0, time.UTC)
 	minute := func() peer.Minute {
-		return m.Minute(at, func() Count { return Count{a.Times(), failures} }, func() int { return 7 })
+		return m.Minute(at, func() Count { return Count{Answers: a.Times(), Failures: failures} }, func() int { return 7 })
 	}
 	a.Count(10 * ms)
 	if got := minute(); got != (peer.Minute{}) {
@@ -157,7 +157,7 @@ func TestDurationsFallIntoNarrowHistogramBuckets(t *testing.T) {
 
 func TestResponseTimePercentilesAreWithinTenPercent(t *testing.T) {
 	var a Answers
-	if d := a.Times().percentile(95); d != 0 {
+	if d := a.Times().percentile(95, 0); d != 0 {
 		t.Errorf("percentile(95) without requests = %v, want 0", d)
 	}
 	for i := range 100 {
@@ -168,7 +168,7 @@ func TestResponseTimePercentilesAreWithinTenPercent(t *testing.T) {
 		t.Errorf("Total = %d, want 100", times.Total())
 	}
 	for percent, want := range map[uint64]time.Duration{50: 50 * time.Millisecond, 95: 95 * time.Millisecond, 100: 100 * time.Millisecond} {
-		if got := times.percentile(percent); got < want*9/10 || got > want*11/10 {
+		if got := times.percentile(percent, 0); got < want*9/10 || got > want*11/10 {
 			t.Errorf("percentile(%d) = %v, want about %v", percent, got, want)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 type Count struct {
 	Answers  Times
 	Failures uint64
+	Slowest  time.Duration `json:",omitempty"` // the longest response time; 0 if unknown
 }
 
 // Meter turns a door's cumulative counters into per-minute values. The zero value is ready to use. It is not safe for concurrent
@@ -37,7 +38,7 @@ func (m *Meter) Minute(now time.Time, count func() Count, users func() int) peer
 	took := is.Answers.since(m.before.Answers)
 	m.last = peer.Minute{
 		Requests: int(min(took.Total(), math.MaxInt32)), Failures: int(min(is.Failures-m.before.Failures, math.MaxInt32)), Users: users(),
-		Half: took.percentile(50), Most: took.percentile(95),
+		Half: took.percentile(50, 0), Most: took.percentile(95, 0),
 	}
 	m.minute, m.before = minute, is
 	return m.last
@@ -104,13 +105,17 @@ func (t Times) since(before Times) Times {
 	return t
 }
 
-// percentile returns the given percentile of the response times, or 0 if there are no requests.
-func (t Times) percentile(percent uint64) time.Duration {
+// percentile returns the given percentile of the response times, or 0 if there are no requests. slowest is the longest of them, or 0 if
+// that is unknown.
+func (t Times) percentile(percent uint64, slowest time.Duration) time.Duration {
 	total := t.Total()
 	rest := (total*percent + 99) / 100
 	for step, n := range t {
 		if n >= rest && n > 0 {
 			from, to := lowerBound(step), lowerBound(step+1)
+			if slowest > 0 && stepOf(slowest) == step {
+				to = slowest
+			}
 			return from + time.Duration(float64(to-from)*float64(rest)/float64(n))
 		}
 		rest -= n

@@ -1,6 +1,7 @@
 package stats
 
 import (
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -8,33 +9,74 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
+// LongWait is how long a user can be expected to wait for a page.
+const LongWait = 10 * time.Second
+
 const (
-	recentFor = 5 * time.Minute
-	markEvery = 10 * time.Second // how much longer than recentFor a request may count
+	recentFor  = 5 * time.Minute
+	markEvery  = 10 * time.Second // how much longer than recentFor a request may count
+	maxOrigins = 256              // for each mark; further failures count only in the totals
+
+	// stuckAfter is how long an engine must have served nothing before its slowness is no longer put down to one page.
+	stuckAfter = time.Minute
 )
 
 // Recent counts the responses of the last five minutes. The zero value is ready to use and safe for concurrent use.
 type Recent struct {
 	answers  Answers
 	failures atomic.Uint64
+	slowest  atomic.Int64 // since the last mark
 
-	mu     sync.Mutex
-	before Count  // the counters when the period began
-	marks  []mark // the counters since, oldest first
+	mu      sync.Mutex
+	before  Count          // the counters when the period began
+	marks   []mark         // the counters since, oldest first
+	origins map[origin]int // of the failures since the last mark
+
+	served   uint64    // the requests without a failure, at the last Tick
+	servedAt time.Time // when that last rose, or of the first Tick
+	isStuck  bool
 }
 
+// mark holds the counters at one time. Slowest and origins cover only the time since the previous mark.
 type mark struct {
 	at time.Time
 	Count
+	origins map[origin]int
 }
 
-// Record adds a request. It does not allocate.
-func (r *Recent) Record(took time.Duration, failed bool) {
+// origin is where a failed request came from, as hashes.
+type origin struct {
+	client   uint16
+	slowPath uint32 // 0 unless a slow page may explain the failure
+}
+
+// Record adds a request that has succeeded. It does not allocate.
+func (r *Recent) Record(took time.Duration) {
 	r.answers.Count(took)
-	if failed {
-		r.failures.Add(1)
+	for was := r.slowest.Load(); int64(took) > was && !r.slowest.CompareAndSwap(was, int64(took)); {
+		was = r.slowest.Load()
+	}
+}
+
+// RecordFailure adds a request that has failed, with hashes of its client and its path. It allocates only for a new client or path.
+func (r *Recent) RecordFailure(took time.Duration, client uint16, path uint32) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.Record(took)
+	r.failures.Add(1)
+
+	from := origin{client: client}
+	if took >= LongWait && !r.isStuck {
+		from.slowPath = path
+	}
+	if r.origins == nil {
+		r.origins = map[origin]int{}
+	}
+	if r.origins[from] > 0 || len(r.origins) < maxOrigins {
+		r.origins[from]++
 	}
 }
 
@@ -43,8 +85,16 @@ func (r *Recent) Tick(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	is := r.total()
+	if served := is.Answers.Total() - is.Failures; served != r.served || r.servedAt.IsZero() {
+		r.served, r.servedAt = served, now
+	}
+	r.isStuck = now.Sub(r.servedAt) >= stuckAfter
+
 	if n := len(r.marks); n == 0 || now.Sub(r.marks[n-1].at) >= markEvery {
-		r.marks = append(r.marks, mark{now, r.total()})
+		is.Slowest = time.Duration(r.slowest.Swap(0))
+		r.marks = append(r.marks, mark{now, is, r.origins})
+		r.origins = nil
 	}
 	for now.Sub(r.marks[0].at) >= recentFor {
 		r.before = r.marks[0].Count
@@ -52,16 +102,73 @@ func (r *Recent) Tick(now time.Time) {
 	}
 }
 
-// total reads the failures first, so that they never exceed the requests.
 func (r *Recent) total() Count { return Count{Failures: r.failures.Load(), Answers: r.answers.Times()} }
 
 // Count returns the requests of the period.
 func (r *Recent) Count() Count {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	is := r.total()
-	return Count{is.Answers.since(r.before.Answers), is.Failures - r.before.Failures}
+	return r.count()
 }
+
+func (r *Recent) count() Count {
+	is := r.total()
+	out := Count{Answers: is.Answers.since(r.before.Answers), Failures: is.Failures - r.before.Failures}
+	out.Slowest = time.Duration(r.slowest.Load())
+	for i := range r.marks {
+		out.Slowest = max(out.Slowest, r.marks[i].Slowest)
+	}
+	return out
+}
+
+// Outcomes returns the requests of the period for a load report. It leaves out the long waits for the one path that has the most, because
+// a slow report is no fault of its engine.
+func (r *Recent) Outcomes() peer.Outcomes {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	count := r.count()
+	requests, failures := asInt(count.Answers.Total()), asInt(count.Failures)
+	if failures == 0 {
+		return peer.Outcomes{Requests: requests}
+	}
+
+	all := map[origin]int{}
+	maps.Copy(all, r.origins)
+	for i := range r.marks {
+		for from, n := range r.marks[i].origins {
+			all[from] += n
+		}
+	}
+
+	report, waits := slowestPath(all)
+	byClient := map[uint16]int{}
+	for from, n := range all {
+		if from.slowPath == 0 || from.slowPath != report {
+			byClient[from.client] += n
+		}
+	}
+	return peer.NewOutcomes(requests-waits, failures-waits, byClient)
+}
+
+// slowestPath returns the path with the most long waits, and their number. Both are 0 if there are none.
+func slowestPath(all map[origin]int) (path uint32, waits int) {
+	byPath := map[uint32]int{}
+	for from, n := range all {
+		if from.slowPath != 0 {
+			byPath[from.slowPath] += n
+		}
+	}
+
+	for _, p := range slices.Sorted(maps.Keys(byPath)) {
+		if byPath[p] > waits {
+			path, waits = p, byPath[p]
+		}
+	}
+	return path, waits
+}
+
+func asInt(n uint64) int { return int(min(n, math.MaxInt32)) }
 
 // Responses sums up the counts of one or more nodes.
 func Responses(counts ...Count) *api.Responses {
@@ -71,12 +178,16 @@ func Responses(counts ...Count) *api.Responses {
 		for i, n := range c.Answers {
 			sum.Answers[i] += n
 		}
+		sum.Slowest = max(sum.Slowest, c.Slowest)
 	}
 
+	// The times are estimated from buckets, so more than two digits would claim a false precision.
 	took := func(percent uint64) api.Duration {
-		return api.Duration(sum.Answers.percentile(percent).Round(100 * time.Microsecond))
+		d, unit := sum.Answers.percentile(percent, sum.Slowest), 100*time.Microsecond
+		for d >= 100*unit {
+			unit *= 10
+		}
+		return api.Duration(d.Round(unit))
 	}
-	return &api.Responses{
-		Requests: int(min(sum.Answers.Total(), math.MaxInt32)), Errors: int(min(sum.Failures, math.MaxInt32)), Median: took(50), P95: took(95),
-	}
+	return &api.Responses{Requests: asInt(sum.Answers.Total()), Errors: asInt(sum.Failures), Median: took(50), P95: took(95)}
 }

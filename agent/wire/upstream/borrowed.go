@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -19,6 +20,7 @@ type BorrowedConn struct {
 	reader *http1.Reader
 	writer *rawio.Writer
 	asks   bool // Send checks the connection, with http1.Reader.Ask
+	wasCut atomic.Bool
 }
 
 // Borrow returns an idle connection or a trunk stream. It returns nil if there is none, and the caller should then use
@@ -122,7 +124,13 @@ func (w *BorrowedConn) silent(answered bool) {
 }
 
 // Cut aborts the exchange, so that reads and writes fail. Any goroutine may call it before Return or Drop.
-func (w *BorrowedConn) Cut() { _ = w.c.nc.Close() }
+func (w *BorrowedConn) Cut() {
+	w.wasCut.Store(true)
+	_ = w.c.nc.Close()
+}
+
+// WasEnded reports whether Cut or Pool.End has aborted the exchange, so that its errors are not the destination's fault.
+func (w *BorrowedConn) WasEnded() bool { return w.wasCut.Load() || w.c.ended.Load() }
 
 // Keep reserves the connection for the current client, and returns the Pin that the client's later requests must use (see
 // Response.Pinned). If the connection is already reserved, Keep returns the existing Pin.

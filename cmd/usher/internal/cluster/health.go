@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 )
 
-// unhealthy returns the error with which usher status --check exits, or nil. votersOnly is the flag --voters.
-func unhealthy(s api.Status, votersOnly bool) error {
+// unhealthy returns the error with which usher status --check exits, or nil. votersOnly and nodes are the flags --voters and --nodes.
+func unhealthy(s api.Status, votersOnly bool, nodes int) error {
 	const next = "usher status shows the details"
 	voters := fmt.Sprintf("%d of %d voters reachable", s.Servers.Reachable, s.Servers.Voters)
 	switch {
@@ -23,10 +23,15 @@ func unhealthy(s api.Status, votersOnly bool) error {
 		return command.NewFailure(command.ExitNoQuorum, errors.New("no quorum: this node has no contact with a central node"), next)
 	case !s.Quorum || s.Stale:
 		return command.NewFailure(command.ExitNoQuorum, errors.New("no quorum: "+voters), next)
+	case s.Counts.NodesAlive < nodes:
+		return command.Failed("usher members shows them", "only %d of the expected %d nodes are alive", s.Counts.NodesAlive, nodes)
 	case votersOnly && s.Servers.Reachable < s.Servers.Voters:
 		return command.Failed(next, "only %s", voters)
 	case votersOnly && s.Servers.BrokenLinks > 0:
 		return command.Failed("usher central show names them", "some voters cannot reach each other")
+	case votersOnly && s.Servers.Awaiting > 0:
+		return command.Failed("a node gets its vote when it has caught up", "the cluster is waiting for %s",
+			output.Plural(s.Servers.Awaiting, "more voter"))
 	case votersOnly:
 		return nil
 	}
@@ -77,7 +82,7 @@ func awaitHealth(c *command.Call) (api.Status, error) {
 			return c.API.Status(ctx)
 		})
 		if err == nil {
-			err = unhealthy(s, c.CLI.Bool("voters"))
+			err = unhealthy(s, c.CLI.Bool("voters"), c.CLI.Int("nodes"))
 		}
 
 		// Waiting helps neither a caller without access nor one who has interrupted the command.
@@ -97,6 +102,15 @@ func awaitHealth(c *command.Call) (api.Status, error) {
 			c.Reconnect()
 		}
 	}
+}
+
+// enginesText says how many engines are healthy, and how many of the others pass their probes but fail their users.
+func enginesText(c api.Counts) string {
+	text := fmt.Sprintf("%d of %d healthy", c.EnginesHealthy-c.EnginesFailing, c.Engines)
+	if c.EnginesFailing > 0 {
+		text += fmt.Sprintf(", %d failing", c.EnginesFailing)
+	}
+	return text
 }
 
 // votersText says how many voters are reachable, and how many of them may fail.

@@ -15,11 +15,11 @@ import (
 // listFlags returns the flags of usher members and usher node list.
 func listFlags() []cli.Flag {
 	return append(command.SearchFlags("name, status, state, role, sessions, cpu or memory", "active, draining or standby"),
-		command.StringFlag("status", "STATUS", "only nodes that are alive, suspect, failed, stopped or unknown"),
+		command.RepeatedFlag("status", "STATUS", "only nodes with any of these statuses: alive, suspect, failed, stopped or unknown"),
 		command.StringFlag("role", "ROLE", "only nodes with the role central, voter, non-voter or edge; the central node is a voter too"),
 		command.RepeatedFlag("tag", "TAG", "only nodes that have all of these tags"),
 		command.BoolFlag("wide", "also show each node's ID, door, load, version and tags, and the reason for its state"),
-		command.BoolFlag("watch", "print a line for each event of the nodes and the quorum, until interrupted"),
+		command.BoolFlag("watch", "print a line for each event of the nodes, their links and the quorum, until interrupted"),
 	)
 }
 
@@ -28,7 +28,8 @@ func nodeList(c *command.Call) error {
 		return watchMembers(c)
 	}
 
-	filter := api.NodesWith(peer.Status(c.CLI.String("status")), c.CLI.String("role"), c.CLI.StringSlice("tag")...)
+	statuses := strings.Join(c.CLI.StringSlice("status"), ",")
+	filter := api.NodesWith(peer.Status(statuses), c.CLI.String("role"), c.CLI.StringSlice("tag")...)
 	l, err := command.ListAll(c, command.WithOption(command.WithSearch(c, c.API.Nodes), filter))
 	if err != nil {
 		return err

@@ -20,13 +20,15 @@ import (
 type memberEvent struct {
 	Time  time.Time `json:"time"`
 	Event string    `json:"event"`
-	Node  string    `json:"node,omitempty"` // absent for the quorum
+	Node  string    `json:"node,omitempty"`  // absent for the quorum
+	Other string    `json:"other,omitempty"` // the other end of a link
 	Text  string    `json:"text"`
 }
 
 // membership is what usher members --watch has last reported.
 type membership struct {
 	nodes   map[peer.ID]api.Node
+	broken  map[link]bool
 	central peer.ID
 	term    uint64
 	quorum  bool
@@ -50,11 +52,14 @@ func (m *membership) advance(s api.Status, nodes []api.Node) (events []memberEve
 			events = append(events, nodeEvents(old, n)...)
 		} else {
 			events = append(events, memberEvent{Event: "joined", Node: n.Name, Text: n.Name + " has joined"})
+			events = append(events, nodeEvents(api.Node{Status: n.Status, State: n.State}, n)...) // It may already have its vote.
 		}
 	}
 	for _, n := range slices.SortedFunc(maps.Values(former), func(a, b api.Node) int { return strings.Compare(a.Name, b.Name) }) {
 		events = append(events, memberEvent{Event: "removed", Node: n.Name, Text: n.Name + " is removed"})
 	}
+
+	events = append(events, m.linkEvents(nodes)...)
 
 	// Neither an ordinary election nor the agent's own start is a lost quorum.
 	isLost := !s.Starting && slices.ContainsFunc(s.Alarms, func(w api.Warning) bool { return w.Code == api.WarnNoQuorum })
@@ -71,6 +76,42 @@ func (m *membership) advance(s api.Status, nodes []api.Node) (events []memberEve
 		m.central, m.term = s.Central.ID, s.Raft.Term
 		text := fmt.Sprintf("%s is elected as the central node, in term %d", s.Central.Name, m.term)
 		events = append(events, memberEvent{Event: "elected", Node: s.Central.Name, Text: text})
+	}
+	return events
+}
+
+// link holds the names of two voters, sorted.
+type link [2]string
+
+// linkEvents returns the links that have broken or been repaired, and records the broken ones.
+func (m *membership) linkEvents(nodes []api.Node) (events []memberEvent) {
+	former := m.broken
+	m.broken = map[link]bool{}
+	isVoter, isReporting := map[string]bool{}, map[string]bool{}
+	for _, n := range nodes {
+		isVoter[n.Name], isReporting[n.Name] = n.Voter, n.Status == peer.StatusAlive && n.Load.ReportAge != 0
+		for _, other := range n.CannotReach {
+			m.broken[link{min(n.Name, other.Name), max(n.Name, other.Name)}] = true
+		}
+	}
+
+	all := slices.Concat(slices.Collect(maps.Keys(former)), slices.Collect(maps.Keys(m.broken)))
+	slices.SortFunc(all, func(a, b link) int { return slices.Compare(a[:], b[:]) })
+	for _, l := range all {
+		add := func(event, is string) {
+			events = append(events, memberEvent{Event: event, Node: l[0], Other: l[1], Text: "the link between " + l[0] + " and " + l[1] + is})
+		}
+
+		switch {
+		case !former[l]:
+			add("link_broken", " is broken")
+		case m.broken[l]:
+		case !isVoter[l[0]] || !isVoter[l[1]]: // No one checks this link any more.
+		case !isReporting[l[0]] || !isReporting[l[1]]: // A link is not repaired because one of its ends is down.
+			m.broken[l] = true
+		default:
+			add("link_repaired", " is repaired")
+		}
 	}
 	return events
 }
@@ -93,6 +134,13 @@ func nodeEvents(old, n api.Node) (events []memberEvent) {
 		add(api.StatusStopped, "has stopped")
 	case n.Status == peer.StatusAlive && old.Status != peer.StatusUnknown: // A new node has been reported as joined.
 		add("returned", "has returned")
+	}
+
+	switch {
+	case n.Voter && !old.Voter:
+		add("promoted", "has become a voter")
+	case old.Voter && !n.Voter:
+		add("demoted", "is no longer a voter")
 	}
 
 	if n.State != old.State {

@@ -25,14 +25,17 @@ func statusCommand(p *command.Program) *cli.Command {
 			command.BoolFlag("check", "only give the cluster's health, as the exit code"),
 			command.DurationInRange(command.DurationFlag("wait", "like --check, but wait this long for health, and for an agent that "+
 				"is starting"), maxDrain),
-			command.BoolFlag("voters", "like --check, but require only a quorum in which all voters reach each other"),
+			command.BoolFlag("voters", "like --check, but require only a quorum in which all voters reach each other, and no node awaits its vote"),
+			command.IntFlag("nodes", "like --check, and also require at least N live nodes"),
 		},
 		Action: p.Action(command.Exactly(0), statusRun),
 	}
 }
 
 func statusRun(c *command.Call) error {
-	switch isCheck := c.CLI.Bool("check") || c.CLI.Bool("voters") || c.CLI.IsSet("wait"); {
+	switch isCheck := c.CLI.Bool("check") || c.CLI.Bool("voters") || c.CLI.IsSet("wait") || c.CLI.IsSet("nodes"); {
+	case c.CLI.IsSet("nodes") && c.CLI.Int("nodes") < 1:
+		return command.Usage("give the number of nodes that the cluster should have", "--nodes must be at least 1")
 	case isCheck && c.CLI.Bool("day"):
 		return command.Usage("omit --day", "statistics are no part of a check")
 	case isCheck:
@@ -68,7 +71,7 @@ func statusRun(c *command.Call) error {
 			"voters", votersText(s.Servers),
 			"survives", survivesText(s),
 			"nodes", fmt.Sprintf("%d of %d alive", s.Counts.NodesAlive, s.Counts.Nodes),
-			"engines", fmt.Sprintf("%d of %d healthy", s.Counts.EnginesHealthy, s.Counts.Engines),
+			"engines", enginesText(s.Counts),
 			"sessions", fmt.Sprint(s.Counts.Sessions),
 			"tasks", taskCounts(s.Counts),
 			"index", fmt.Sprint(s.Index),

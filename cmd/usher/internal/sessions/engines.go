@@ -42,6 +42,9 @@ func engineList(c *command.Call) error {
 		var missing []string
 		for _, e := range l.Items {
 			health := cmp.Or(string(e.Health), "unknown")
+			if e.Failing {
+				health = "failing"
+			}
 			if state := cmp.Or(notActive(e.NodeState), notActive(e.State)); state != "" {
 				health += ", " + state
 			}

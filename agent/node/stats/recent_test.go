@@ -1,0 +1,62 @@
+package stats
+
+import (
+	"testing"
+	"time"
+)
+
+func TestResponseTimeIsNeverEstimatedAboveTheSlowestRequest(t *testing.T) {
+	for took, want := range map[time.Duration]time.Duration{
+		time.Minute + time.Millisecond: time.Minute, 5 * time.Minute: 5 * time.Minute, 16789 * time.Microsecond: 17 * time.Millisecond,
+	} {
+		var r Recent
+		r.Record(took)
+		r.Tick(time.Now())
+		if got := Responses(r.Count()).P95.D(); got != want {
+			t.Errorf("after a request of %s, P95 is %s, want %s", took, got, want)
+		}
+	}
+}
+
+func TestSlowReportIsLeftOutUnlessTheEngineServesNothing(t *testing.T) {
+	const report, other = 1, 2
+	var r Recent
+	now := time.Now()
+	pass := func(d time.Duration) {
+		for end := now.Add(d); now.Before(end); now = now.Add(time.Second) {
+			r.Tick(now)
+		}
+	}
+	expect := func(when string, want int) {
+		t.Helper()
+		if got := r.Outcomes(); got.Failures != want || got.Worst[0].Failures != want {
+			t.Errorf("%s: the outcomes are %+v, want %d failures", when, got, want)
+		}
+	}
+
+	r.Record(time.Millisecond)
+	pass(15 * time.Second)
+	for client := range uint16(4) {
+		r.RecordFailure(LongWait, client, report)
+		pass(5 * time.Second)
+	}
+	expect("after a slow report", 0)
+
+	r.RecordFailure(time.Millisecond, 1, report)
+	r.RecordFailure(LongWait, 1, other)
+	expect("after an error and another slow page", 2)
+
+	pass(stuckAfter)
+	r.RecordFailure(LongWait, 1, report)
+	expect("after a minute without a success", 3)
+
+	pass(recentFor + markEvery)
+	expect("five minutes later", 0)
+}
+
+func TestRecordingAllocatesNothingForAKnownClient(t *testing.T) {
+	var r Recent
+	if n := testing.AllocsPerRun(100, func() { r.Record(time.Second); r.RecordFailure(time.Second, 1, 2) }); n > 0 {
+		t.Errorf("%v allocations, want none", n)
+	}
+}

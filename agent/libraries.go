@@ -82,7 +82,7 @@ func runFiles(files *library.Libraries) func(context.Context, scheduler.Job) (sc
 		run, err := files.BeginRun(ctx, library.RunConfig{
 			Task: j.Task, Fence: j.Fence, Writes: j.Files.Writes, Reads: j.Files.Reads, Earlier: j.Earlier, Dependent: j.Dependent,
 			Program: j.Action == fsm.ActionExec, Direct: j.Files.Direct, SaysDirect: j.Files.SaysDirect,
-			Patience: j.Patience,
+			Patience: j.Patience, OpenFiles: j.Processes.OpenFiles,
 		})
 		if run == nil || err != nil {
 			return nil, err // avoid a non-nil interface that holds a nil *library.Run
@@ -93,9 +93,18 @@ func runFiles(files *library.Libraries) func(context.Context, scheduler.Job) (sc
 
 // libraryConfig connects the libraries to the cluster port and to the engines.
 func (a *Agent) libraryConfig(gossip *membership.Membership) library.Config {
+	var space func(string) (int64, int64, error)
+	if usage := a.opts.DiskUsage; usage != nil {
+		space = func(dir string) (int64, int64, error) {
+			free, total := usage(dir)
+			return int64(free), int64(total), nil //nolint:gosec // No disk has 8 EiB.
+		}
+	}
+
 	cfg := a.cfg
 	return library.Config{
-		Node: a.node, Dir: libraryDir(cfg), Folders: cfg.LibraryFolders(), Memory: filepath.Join(cfg.DataDir, datadir.LibraryDisks),
+		Space: space,
+		Node:  a.node, Dir: libraryDir(cfg), Folders: cfg.LibraryFolders(), Memory: filepath.Join(cfg.DataDir, datadir.LibraryDisks),
 		LogDir: filepath.Join(cfg.DataDir, datadir.Logs),
 		Dial:   a.nodes.DialFunc(transport.ProtoContent), Listener: a.port.Listen(transport.ProtoContent),
 		Remote:     func(c net.Conn) peer.ID { id, _ := remoteID(c); return id },

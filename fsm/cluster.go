@@ -162,4 +162,10 @@ func (t *tx) migrate(to uint32) {
 	if from < LevelFailures && to >= LevelFailures {
 		t.storeFailures()
 	}
+	if from < LevelRunOnce && to >= LevelRunOnce {
+		t.runProgramsOnce()
+	}
+	if from < levelOrder && to >= levelOrder {
+		t.disturbIfFailed(t.taskNames()...)
+	}
 }

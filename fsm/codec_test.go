@@ -30,7 +30,7 @@ func samples() []Command {
 		Meta: Meta{1, 2}, Name: "t", Document: "d", Engine: "e", Tag: "g", Cron: "* * * * *", Every: time.Second, Zone: "UTC",
 		Start: 3, Attempts: 4, Timeout: time.Minute, CatchUp: time.Hour, Paused: true, Reason: "r",
 		Cursor: 5, By: "b", Overlap: OverlapAllow, Missed: MissedAll,
-		Triggers: []Trigger{{TriggerAllOf, true, 1, 2, "c", time.Hour, []string{"a", "b"}, OccurrenceFailed, []Stamp{3, 0}, Round{}}},
+		Triggers: []Trigger{{TriggerAllOf, true, 1, 2, "c", time.Hour, []string{"a", "b"}, OccurrenceFailed, []Stamp{3, 0}, Round{}, TaskOrder{}}},
 		Action:   ActionHTTP, Call: Call{"GET", "u", []Pair{{"h", "v"}}, "b", []int{200}}, Program: "p",
 		Spread: SpreadAtOnce, Priority: 6, Labels: []string{"l"}, NotWhile: []Window{{"c", time.Hour}},
 	}

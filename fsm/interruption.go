@@ -16,7 +16,7 @@ type Interruption struct {
 	Node      peer.ID
 	Task      string
 	Tag       string
-	Alone     bool     // the task declares nothing, so no other task waits
+	Alone     bool     // the task declares nothing, so below LevelRunOnce no other task waits
 	Fence     uint64   // of the task's first attempt that was interrupted
 	Started   Stamp    // likewise
 	At        Stamp    // when the interruption was recorded
@@ -45,11 +45,12 @@ func (v View) HasGroup(t *Task) bool {
 	return t.Action == ActionExec && t.Spread == SpreadOne && v.IsDirect(t.Name)
 }
 
-// AwaitedBy returns the one among interruptions that keeps a task with a group on its node, or nil. A task that declares nothing may
-// use no library at all, so it waits only for itself.
+// AwaitedBy returns the one among interruptions that keeps a task with a group on its node, or nil. Below LevelRunOnce, a task that
+// declares nothing waits only for itself, and holds up no other.
 func (v View) AwaitedBy(t *Task, interruptions []*Interruption) *Interruption {
 	for _, i := range interruptions {
-		isOfGroup := i.Tag == t.Tag && !i.Alone && v.declares(t.Name)
+		isShared := v.FeatureLevel() >= LevelRunOnce || !i.Alone && v.declares(t.Name)
+		isOfGroup := i.Tag == t.Tag && isShared
 		if !i.Released && (i.Task == t.Name || isOfGroup) {
 			return i
 		}

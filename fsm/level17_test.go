@@ -15,9 +15,13 @@ func TestLevel17CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.restore("../level-16/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.laterSettings(17)
+	r.order("before", false)
+	checkAttempts := r.formerDefaults()
 
 	r.toLevel(17)
 
+	checkAttempts()
+	r.order("after", true)
 	r.laterSettings(17)
 	r.snapshot("end.snapshot.gz")
 	r.keep()

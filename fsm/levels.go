@@ -90,6 +90,10 @@ const (
 	levelAuditDefaults = 16 // the audit log shows a setting's default before its first change, and after a reset
 	LevelInterruptions = 16 // direct programs and apps wait for a node that has their unpublished work
 	levelSeatLists     = 16 // a list of users gets seats at once
+
+	LevelRunOnce   = 17 // a program has one attempt by default, and all direct programs of a group wait for its crashed node
+	LevelLongNames = 17 // a name that would be too long if it were escaped as usual has a shorter form
+	levelOrder     = 17 // an all-of trigger returns to its order after a disturbance, and keeps its successes through an edit
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

@@ -74,6 +74,9 @@ type Occurrence struct {
 
 	// From feature level 16:
 	Origin Stamp `codec:"-"` // for a run that another task has triggered, see ChainDue; otherwise zero
+
+	// From feature level 17:
+	ByHand bool `codec:"-"` // it has an Origin, and the first run of its chain was requested by hand
 }
 
 // An occurrence without an origin keeps its released encoding. packGrown would do that too, but it would make snapshots twelve times
@@ -84,23 +87,30 @@ type (
 		releasedOccurrence
 		GrownOrigin Stamp
 	}
+	byHandOccurrence struct {
+		grownOccurrence
+		GrownByHand bool
+	}
 )
 
 // CodecEncodeSelf implements codec.Selfer.
 func (o *Occurrence) CodecEncodeSelf(e *codec.Encoder) {
-	if o.Origin == 0 {
+	switch {
+	case o.Origin == 0:
 		e.MustEncode((*releasedOccurrence)(o))
-		return
+	case !o.ByHand:
+		e.MustEncode(&grownOccurrence{releasedOccurrence(*o), o.Origin})
+	default:
+		e.MustEncode(&byHandOccurrence{grownOccurrence{releasedOccurrence(*o), o.Origin}, true})
 	}
-	e.MustEncode(&grownOccurrence{releasedOccurrence(*o), o.Origin})
 }
 
 // CodecDecodeSelf implements codec.Selfer.
 func (o *Occurrence) CodecDecodeSelf(d *codec.Decoder) {
-	var row grownOccurrence
+	var row byHandOccurrence
 	d.MustDecode(&row)
 	*o = Occurrence(row.releasedOccurrence)
-	o.Origin = row.GrownOrigin
+	o.Origin, o.ByHand = row.GrownOrigin, row.GrownByHand
 }
 
 // Place is where a task runs: a node, or an engine on a node.
@@ -322,11 +332,11 @@ type FinishOccurrence struct {
 	Output    string
 
 	// From feature level 16:
-	Unsent      bool // the call certainly never reached its server, so it gets UnsentAttempts even if the task has fewer
+	Unsent      bool // the work certainly never began, so it gets UnsentAttempts even if the task has fewer
 	Unpublished bool // the node may still have changes of the attempt to publish; see Interruption
 }
 
-// UnsentAttempts is how often a call is tried, at least, while it does not reach its server.
+// UnsentAttempts is how often a call or a program is tried, at least, while it does not reach its server or does not start.
 const UnsentAttempts = 3
 
 // CodecEncodeSelf implements codec.Selfer.

@@ -409,6 +409,7 @@ func (c *SetSetting) apply(t *tx) *Error {
 		return nil
 	}
 	t.putSetting(old, c.Key, canon)
+	t.noteResume(old)
 	return nil
 }
 
@@ -435,6 +436,7 @@ func (c *UnsetSetting) apply(t *tx) *Error {
 	}
 	t.del(tableSettings, old)
 	t.dropSettingSecret(c.Key)
+	t.noteResume(old)
 	return nil
 }
 

@@ -386,10 +386,6 @@ func (t *tx) storeTask(is *Task, writes []string) {
 
 	row := *is
 	row.Meta, row.By = t.changed(m), t.actor.String()
-	row.Triggers = slices.Clone(row.Triggers)
-	for i := range row.Triggers {
-		row.Triggers[i].Met, row.Triggers[i].Round = old.progressOf(&row.Triggers[i])
-	}
 	row.Cursor = t.now
 	if row.Start == 0 {
 		row.Start = t.now
@@ -405,23 +401,28 @@ func (t *tx) storeTask(is *Task, writes []string) {
 			row.Cursor = old.Cursor
 		}
 	}
+
+	row.Triggers = slices.Clone(row.Triggers)
+	for i, g := range row.Triggers {
+		row.Triggers[i] = t.withProgress(g, &row, old)
+	}
 	t.put(tableTasks, &row)
 	t.putWrites(row.Name, writes)
 	t.updateContinuous(old, &row)
+	t.noteEdit(old, &row)
 }
 
-// progressOf returns what the task's all-of trigger with the same text as g has recorded. It returns nothing if t is nil or has no such
-// trigger.
-func (t *Task) progressOf(g *Trigger) (met []Stamp, round Round) {
-	if t == nil || g.Kind != TriggerAllOf {
-		return nil, Round{}
-	}
-	for i := range t.Triggers {
-		if t.Triggers[i].String() == g.String() {
-			return t.Triggers[i].Met, t.Triggers[i].Round
+// runProgramsOnce gives one attempt to the programs that have the former default. That cannot be told from a choice, but a missing retry
+// raises a warning, and a repeated booking does not.
+func (t *tx) runProgramsOnce() {
+	const formerDefault = 3
+	for _, old := range all[*Task](t.txn, tableTasks) {
+		if old.Action == ActionExec && old.Attempts == formerDefault {
+			row := *old
+			row.Modified, row.Attempts = t.rev, 1
+			t.put(tableTasks, &row)
 		}
 	}
-	return nil, Round{}
 }
 
 // sameSchedule reports whether two versions of a task are due at the same times. A changed schedule starts now and does not catch
@@ -517,6 +518,11 @@ func (c *PauseTask) apply(t *tx) *Error {
 		row.Cursor = max(row.Cursor, t.now)
 	}
 	t.put(tableTasks, &row)
+
+	// The due times of a pause have no records, so only its end shows that successes may be missing.
+	if old.Paused && !c.Paused {
+		t.disturb(c.Name)
+	}
 	return nil
 }
 

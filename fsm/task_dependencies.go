@@ -26,11 +26,18 @@ func (t *tx) startDependents(o *Occurrence) {
 		t.scheduleContinuous(task)
 	}
 	state, over := t.outcome(o)
+	if over && state != OccurrenceSucceeded {
+		t.disturb(o.Task)
+	}
+
 	// Dependent tasks wait for all parts of a spread run, and ignore runs that were skipped or canceled before they started.
 	if !over || state != OccurrenceSucceeded && !state.Failed() {
 		return
 	}
 	for _, next := range collect(scan[*Task](t.txn, tableTasks, indexAfter, o.Task)) {
+		if levelIn(t.txn) >= levelOrder { // Skipping one of the other tasks may have disturbed this one's trigger.
+			next = get[*Task](t.txn, tableTasks, next.Name)
+		}
 		t.upstreamEnded(next, o, state)
 	}
 }
@@ -87,9 +94,12 @@ func (t *tx) upstreamEnded(task *Task, o *Occurrence, state OccurrenceState) {
 		switch {
 		case g.Kind == TriggerAfter:
 			if ran && (g.On == "" || g.On == state) {
-				t.startDependent(task, CauseAfter, o.ID().String(), o.ChainDue())
+				t.startDependent(task, CauseAfter, o.ID().String(), o.ChainDue(), o.IsByHand())
 			}
 		case g.Kind != TriggerAllOf:
+		case state == OccurrenceSucceeded && level >= levelOrder:
+			mayBeTest := o.IsByHand() && t.startsByItself(o.Task)
+			task = t.setTrigger(task, i, g.withOrderedSuccess(at, o, mayBeTest, t.now))
 		case state == OccurrenceSucceeded && level >= levelRounds:
 			task = t.setTrigger(task, i, g.withSuccess(at, o.ChainDue(), t.now))
 		case state == OccurrenceSucceeded:
@@ -111,7 +121,7 @@ func (t *tx) succeedWithoutRounds(task *Task, g Trigger, at int) Trigger {
 	switch first := slices.Min(g.Met); {
 	case first == 0:
 	case t.now <= first.Add(g.Every):
-		t.startDependent(task, CauseAllOf, strings.Join(g.Tasks, ", "), 0)
+		t.startDependent(task, CauseAllOf, strings.Join(g.Tasks, ", "), 0, false)
 		clear(g.Met)
 	case levelIn(t.txn) >= LevelSteadyRuns:
 		t.missAllOf(task, &g, t.now)
@@ -147,12 +157,13 @@ func (t *tx) setTrigger(task *Task, i int, g Trigger) *Task {
 
 // startDependent creates a run triggered by another task, whose chain was due at origin. The run is recorded as skipped if the task is
 // paused, or if an earlier run triggered in this way has not started yet.
-func (t *tx) startDependent(task *Task, cause Cause, by string, origin Stamp) {
+func (t *tx) startDependent(task *Task, cause Cause, by string, origin Stamp, byHand bool) {
 	o := t.newUnscheduled(task.Name, t.now)
 	o.Cause, o.By = cause, clip(by, 2*MaxNameBytes)
 	if levelIn(t.txn) >= levelRounds {
 		o.Origin = origin
 	}
+	o.ByHand = byHand && levelIn(t.txn) >= levelOrder
 
 	var waiting *Occurrence
 	for _, other := range openOf(t.txn, task.Name) {
@@ -170,9 +181,12 @@ func (t *tx) startDependent(task *Task, cause Cause, by string, origin Stamp) {
 		t.end(o, OccurrenceSkipped, "all tasks are paused: "+paused)
 	case waiting != nil:
 		// The waiting run now does the work of both, so a round that awaits either chain must await it.
+		row := *waiting
 		if o.Origin != 0 && o.Origin < waiting.ChainDue() {
-			row := *waiting
 			row.Origin = o.Origin
+		}
+		row.ByHand = waiting.ByHand && o.ByHand
+		if row.Origin != waiting.Origin || row.ByHand != waiting.ByHand {
 			t.put(tableOccurrences, &row)
 		}
 		t.end(o, OccurrenceSkipped, fmt.Sprintf("the run that %s started has not begun", waiting.By))

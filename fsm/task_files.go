@@ -72,22 +72,60 @@ func (v View) SaysDirect(task string) bool {
 	return files != nil && writesDirect(files.Writes)
 }
 
+// Writing is the way in which a task declares the files that it writes.
+type Writing int
+
+// The ways to declare files.
+const (
+	WritingUnstated Writing = iota
+	WritingNothing          // WritesNothing
+	WritingDirect           // WritesDirect
+	WritingShared           // paths in writable libraries
+	WritingOutput           // paths in other libraries
+	WritingBoth             // paths in both kinds of library
+
+	Writings // the number of ways
+)
+
+// WritingOf returns the way in which a task declares its files.
+func (v View) WritingOf(task string) Writing {
+	if !v.declares(task) {
+		return WritingUnstated
+	}
+
+	writes := v.TaskFiles(task).Writes
+	isWritable := func(pattern string) bool {
+		name, _, _ := strings.Cut(pattern, "/")
+		l := v.Library(name)
+		return l != nil && l.Mode == ModeFolder
+	}
+	switch {
+	case writesNothing(writes):
+		return WritingNothing
+	case writesDirect(writes):
+		return WritingDirect
+	case !slices.ContainsFunc(writes, isWritable):
+		return WritingOutput
+	case slices.ContainsFunc(writes, func(pattern string) bool { return !isWritable(pattern) }):
+		return WritingBoth
+	}
+	return WritingShared
+}
+
 // IsDirect reports whether a task is one more writer in writable libraries. It is if it says so, or if it is a program that declares
 // nothing, or only paths in writable libraries.
 func (v View) IsDirect(task string) bool {
 	t := get[*Task](v.txn, tableTasks, task)
 	isProgram := t != nil && t.Action == ActionExec
-	if !v.declares(task) {
-		return isProgram
-	}
 
-	files := v.TaskFiles(task)
-	isUnwritable := func(pattern string) bool {
-		name, _, isPath := strings.Cut(pattern, "/")
-		l := v.Library(name)
-		return !isPath || l == nil || l.Mode != ModeFolder
+	switch writing := v.WritingOf(task); writing {
+	case WritingUnstated:
+		return isProgram
+	case WritingShared:
+		return isProgram && v.TaskFiles(task).App == ""
+	default:
+		return writing == WritingDirect
 	}
-	return writesDirect(files.Writes) || isProgram && files.App == "" && !slices.ContainsFunc(files.Writes, isUnwritable)
 }
 
 // declares reports whether a task says how it writes.

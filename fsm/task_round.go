@@ -96,12 +96,14 @@ func (c *EndRound) apply(t *tx) *Error {
 
 	g := task.Triggers[i]
 	round := g.Round
-	if slices.Max(g.Met) <= slices.Min(g.Met).Add(g.Every) {
-		t.startDependent(task, CauseAllOf, strings.Join(g.Tasks, ", "), round.Origin)
-		g.Met = make([]Stamp, len(g.Tasks))
-	} else {
+	isMissed := slices.Max(g.Met) > slices.Min(g.Met).Add(g.Every)
+	if isMissed {
 		t.missAllOf(task, &g, slices.Max(g.Met))
+	} else {
+		t.startDependent(task, CauseAllOf, strings.Join(g.Tasks, ", "), round.Origin, g.Order.endsByHand())
+		g.Met = make([]Stamp, len(g.Tasks))
 	}
+	g.Order = g.Order.afterRound(isMissed, len(round.Next) > 0)
 
 	// Successes that arrived meanwhile may already complete the next round. Their chains were all due after this one was complete.
 	g.Round = Round{}
@@ -125,5 +127,74 @@ func (g Trigger) cappedAt(to Stamp) Trigger {
 
 	g.Met = capped(g.Met)
 	g.Round = Round{Complete: min(g.Round.Complete, to), Origin: min(g.Round.Origin, to), Next: capped(g.Round.Next)}
+	g.Order.Tasks = slices.Clone(g.Order.Tasks)
+	for i, p := range g.Order.Tasks {
+		g.Order.Tasks[i].Due = min(p.Due, to)
+	}
 	return g
+}
+
+// withProgress returns a trigger of a task's new row with what the former row, which may be nil, has recorded for it.
+func (t *tx) withProgress(g Trigger, row, old *Task) Trigger {
+	g.Met, g.Round, g.Order = nil, Round{}, TaskOrder{}
+	if old == nil || g.Kind != TriggerAllOf {
+		return g
+	}
+
+	if i := slices.IndexFunc(old.Triggers, g.hasText); i >= 0 {
+		was := old.Triggers[i]
+		g.Met, g.Round, g.Order = was.Met, was.Round, was.Order
+		return g
+	}
+
+	// An inactive trigger learns of no failure, so its successes could become invalid unnoticed.
+	if levelIn(t.txn) < levelOrder || !row.isActive(&g, t.now) {
+		return g
+	}
+	for _, was := range old.Triggers {
+		isEdited := was.Kind == TriggerAllOf && !slices.ContainsFunc(row.Triggers, was.hasText)
+		sharesTask := slices.ContainsFunc(was.Tasks, func(name string) bool { return slices.Contains(g.Tasks, name) })
+		if isEdited && sharesTask && old.isActive(&was, t.now) {
+			return g.continuing(was, t.now)
+		}
+	}
+	return g
+}
+
+func (g *Trigger) hasText(other Trigger) bool { return g.String() == other.String() }
+
+// continuing returns an edited trigger with what its former version has recorded about the tasks that both name.
+func (g Trigger) continuing(was Trigger, now Stamp) Trigger {
+	g.Met = rearranged(was.Met, was.Tasks, g.Tasks)
+	g.Order = TaskOrder{Tasks: rearranged(was.Order.Tasks, was.Tasks, g.Tasks), Disturbed: was.Order.Disturbed}
+	if slices.ContainsFunc(g.Tasks, func(name string) bool { return !slices.Contains(was.Tasks, name) }) {
+		g.Order.forget()
+	}
+
+	later := rearranged(was.Round.Next, was.Tasks, g.Tasks)
+	switch {
+	case !g.hasAll():
+		g.Met = latestOf(g.Met, later)
+	case was.Round.Waits():
+		g.Round = Round{Complete: was.Round.Complete, Origin: was.Round.Origin, Next: later}
+	case !was.hasAll(), was.OutOfStep() != "": // The edit may have removed all tasks that were awaited.
+		g.Round = Round{Complete: now, Origin: now}
+		return g.inStep()
+	}
+	return g
+}
+
+// rearranged converts a list with a value for each name in from to one for the names in to. An empty list stays empty.
+func rearranged[T any](values []T, from, to []string) []T {
+	if len(values) == 0 {
+		return nil
+	}
+
+	out := make([]T, len(to))
+	for i, name := range to {
+		if at := slices.Index(from, name); at >= 0 {
+			out[i] = values[at]
+		}
+	}
+	return out
 }

@@ -40,12 +40,12 @@ func (r *recorder) rounds(prefix string) {
 }
 
 func TestOriginOfARunSurvivesEncoding(t *testing.T) {
-	for _, origin := range []Stamp{0, 7} {
-		want := Occurrence{Meta: Meta{Modified: 2}, Task: "t", Created: 3, Asked: 4, Origin: origin}
+	for _, origin := range []Stamp{0, 7, 8} {
+		want := Occurrence{Meta: Meta{Modified: 2}, Task: "t", Created: 3, Asked: 4, Origin: origin, ByHand: origin == 8}
 		b, err := pack(&want)
 		testkit.OK(t, err)
 
-		got := Occurrence{Origin: 9}
+		got := Occurrence{Origin: 9, ByHand: true}
 		testkit.OK(t, unpack(b, &got))
 		if d := cmp.Diff(want, got); d != "" {
 			t.Errorf("the decoded occurrence differs (-want +got):\n%s", d)

@@ -29,7 +29,8 @@ type Trigger struct {
 	// last fired.
 	Met []Stamp
 
-	Round Round // maintained by the state machine for TriggerAllOf, from feature level 16
+	Round Round     // maintained by the state machine for TriggerAllOf, from feature level 16
+	Order TaskOrder // likewise, from feature level 17
 }
 
 // CodecEncodeSelf implements codec.Selfer.

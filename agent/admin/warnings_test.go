@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -331,6 +332,7 @@ func TestReplicaWarningsAreShownOnOtherNodes(t *testing.T) {
 		}{
 			{packed, "", "one; two", []string{"library_set_aside/sales/alpha", "library_unpublished/sales/alpha"}, 1},
 			{fsm.PackWarnings([]fsm.CarrierWarning{{Code: api.WarnLibrarySetAside, Text: "two"}}), "", "two", []string{"library_set_aside/sales/alpha"}, 0},
+			{fsm.PackWarnings([]fsm.CarrierWarning{{Code: library.WarnUndone, Text: "two"}}), "", "two", []string{"library_set_aside/sales/alpha/undone"}, 0},
 			{"the disk is full", "the disk is full", "", []string{"library_behind/sales/alpha"}, 1},
 			{"", "", "", nil, 0},
 		} {

@@ -23,7 +23,7 @@ type TaskSpec struct {
 	Zone     string    `json:"zone,omitempty"`      // IANA time zone of cron expressions; "" is UTC
 	Start    time.Time `json:"start,omitzero"`      // the earliest due time, from which Every counts
 	NotWhile []string  `json:"not_while,omitempty"` // when it must not run, such as "0 22 * * sat for 6h"
-	Attempts int       `json:"attempts,omitempty"`  // default 3, or 1 for POST and PATCH
+	Attempts int       `json:"attempts,omitempty"`  // default 3, or 1 for programs, POST and PATCH
 	Timeout  Duration  `json:"timeout,omitzero"`    // limit for each attempt; default 1h
 	CatchUp  Duration  `json:"catch_up,omitzero"`   // a run that is later than this counts as missed; default 1h
 	Overlap  string    `json:"overlap,omitempty"`   // if a run is still active: skip (default), queue-one, allow or cancel-previous
@@ -68,6 +68,11 @@ type Task struct {
 	// Failed is set while the task needs attention, as the warning task_failed says. Last may be a later run with other values.
 	Failed *TaskFailures `json:"failed,omitempty"`
 
+	// Successes lists what the task's all-of triggers hold for its next run. It is omitted in lists.
+	Successes []Success `json:"successes,omitempty"`
+	// Follows lists the tasks that were due last in the latest undisturbed round of such a trigger, if others were due earlier. Likewise.
+	Follows []string `json:"follows,omitempty"`
+
 	// Direct is set for a program that writes directly, and runs on one node together with others like it. It is omitted in lists.
 	Direct *DirectGroup `json:"direct,omitempty"`
 
@@ -80,6 +85,14 @@ type Task struct {
 	Usual Duration  `json:"usual,omitzero"` // median duration of the successful runs in Runs
 
 	Chain []Link `json:"chain,omitempty"` // upstream and downstream tasks, sorted by Step; omitted in lists
+}
+
+// Success is the latest success of a task that an all-of trigger names, since that trigger last started a run.
+type Success struct {
+	Trigger string    `json:"trigger"`
+	Task    string    `json:"task"`
+	At      time.Time `json:"at"`
+	ByHand  bool      `json:"by_hand,omitempty"` // a person requested that run, or the first of its chain
 }
 
 // DirectGroup describes the direct programs that can run on the same nodes as a task, and so run on one of them.

@@ -143,7 +143,7 @@ func newOffice(t *testing.T, seed uint64) *office {
 	o.makeWritable(0)
 
 	for _, name := range officePrograms {
-		o.task(name, api.TaskSpec{Program: name, Writes: []string{"direct"}})
+		o.task(name, api.TaskSpec{Program: name, Writes: []string{"direct"}, Attempts: 3})
 	}
 	return o
 }

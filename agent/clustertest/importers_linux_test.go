@@ -261,6 +261,7 @@ func TestConcurrentExportsEndAsInOneDirectory(t *testing.T) {
 				rows := map[string]int{"a": 3, "b": 200}
 				export := func(dir, task string, rows int) error {
 					name := filepath.Join(dir, fmt.Sprintf(temporary, task))
+					_ = os.Remove(name) // Only a failed attempt has left one.
 					for i := range rows {
 						testkit.OK(t, appendTo(name, fmt.Sprintln(task, i)))
 						time.Sleep(time.Second)

@@ -45,7 +45,7 @@ func withBookkeeping(t *testing.T, test func(*testing.T, *bookkeeping)) {
 		b.withLibrary("documents")
 		b.makeWritable(0)
 		for name, writes := range writes {
-			b.task(name, api.TaskSpec{Program: name, Writes: writes, CatchUp: api.Duration(time.Hour)})
+			b.task(name, api.TaskSpec{Program: name, Writes: writes, Attempts: 3, CatchUp: api.Duration(time.Hour)})
 		}
 
 		for i := range bookings {
@@ -186,7 +186,7 @@ func TestInterruptedGroupWaitsForItsNodeAndBooksEachRowOnce(t *testing.T) {
 				if !strings.Contains(fmt.Sprint(err), "waits for node "+n.Name) {
 					t.Errorf("a run on another node: %v, want a refusal", err)
 				}
-				b.wantRuns(other, map[string]bool{"close": false, "undeclared": true, "mail": true})
+				b.wantRuns(other, map[string]bool{"close": false, "undeclared": false, "mail": true})
 
 				// The node is still on standby, so the retry goes elsewhere, and needs all that the node had left.
 				fault.end(b, n)
@@ -209,8 +209,8 @@ func TestRunPinnedRightAfterACrashWaitsForTheInterruptedNode(t *testing.T) {
 		b.succeeds(other.API().RunTaskOn(t.Context(), "undeclared", other.Name, nil))
 
 		time.Sleep(4 * time.Minute)
-		if direct, undeclared := len(b.nodesOf("close")), len(b.nodesOf("undeclared")); direct != 0 || undeclared != 1 {
-			t.Errorf("the direct program has run %d times and the other %d times, want 0 and 1", direct, undeclared)
+		if direct, undeclared := len(b.nodesOf("close")), len(b.nodesOf("undeclared")); direct != 0 || undeclared != 0 {
+			t.Errorf("the direct program has run %d times and the other %d times, want neither", direct, undeclared)
 		}
 
 		n.Start()
@@ -368,13 +368,13 @@ func TestAbandonedNodePublishesNothingThatItHadLeft(t *testing.T) {
 	}
 }
 
-func TestProgramThatDeclaresNothingWaitsOnlyForItselfUntilTheOrder(t *testing.T) {
+func TestProgramThatDeclaresNothingHoldsItsGroupUntilTheOrder(t *testing.T) {
 	withBookkeeping(t, func(t *testing.T, b *bookkeeping) {
 		n, other := b.begin("slow", 5*time.Second)
 		n.Crash()
 		time.Sleep(3 * time.Minute)
 
-		b.wantRuns(other, map[string]bool{"close": true, "undeclared": true})
+		b.wantRuns(other, map[string]bool{"close": false, "undeclared": false, "mail": true})
 		if attempts := len(b.nodesOf("slow")); attempts != 1 {
 			t.Errorf("the interrupted task has had %d attempts, want it to wait", attempts)
 		}
@@ -397,8 +397,9 @@ func TestOrderCountsThePublishedDeletions(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 
 		question := abandon(other, n)
-		if !strings.Contains(question, "since then: 1;") || !strings.Contains(question, "usher file restore documents/inbox/a --at") {
-			t.Errorf("the question is %s, want one deletion, and how to restore it", question)
+		listsOne := strings.Contains(question, "since then: 1;") && strings.Contains(question, "usher file list --deleted documents/inbox/a ")
+		if !listsOne || strings.Contains(question, "restore") {
+			t.Errorf("the question is %s, want one deletion, how to list it, and no advice to restore it", question)
 		}
 	})
 }
@@ -429,7 +430,7 @@ func TestDrainingNodeKeepsItsGroupOnlyWhileAnEarlierRunWorks(t *testing.T) {
 	})
 }
 
-func TestLastAttemptLeavesABrokenNodeOnceItsGroupIsIdle(t *testing.T) {
+func TestGroupLeavesABrokenNodeOnlyWhenThatIsDrained(t *testing.T) {
 	withBookkeeping(t, func(t *testing.T, b *bookkeeping) {
 		n, other := b.begin("slow", 5*time.Second)
 		b.mu.Lock()
@@ -438,9 +439,12 @@ func TestLastAttemptLeavesABrokenNodeOnceItsGroupIsIdle(t *testing.T) {
 
 		b.wantRuns(other, map[string]bool{"flaky": false, "close": true})
 		b.awaitIdle(other)
-		if o := other.Agent.View().LastOccurrence("flaky"); o.State != fsm.OccurrenceSucceeded || o.Attempt != 3 {
-			t.Errorf("the run has %s in attempt %d, want the third to succeed", o.State, o.Attempt)
+		if ran := b.nodesOf("flaky"); !slices.Equal(ran, []*Node{n, n, n}) {
+			t.Errorf("the program had %d attempts, want three on the group's node", len(ran))
 		}
+
+		b.succeeds(other.API().Drain(t.Context(), n.Name, api.StateChange{}))
+		b.wantRuns(other, map[string]bool{"flaky": true})
 	})
 }
 

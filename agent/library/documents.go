@@ -3,9 +3,15 @@ package library
 import (
 	"cmp"
 	"maps"
+	"path"
+	"slices"
 	"strings"
 	"time"
+	"unicode"
 
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/doclock"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
@@ -21,16 +27,62 @@ func (r *replica) escapes(dir, name string) bool {
 	isStored := func() bool { return spellingOf(v, r.id, folder.EscapeIn(dir, name)) != "" }
 
 	switch {
+	case v.FeatureLevel() < fsm.LevelLongNames && folder.IsLong(name): // An agent of 0.11.0 would not restore the name.
+		return false
 	case dir != "." && HasOneWriter(v, r.id, topOf(dir+"/")):
 		other := spellingOf(v, r.id, dir+"/"+name)
 		hasOtherCase := other != "" && other != dir+"/"+name
 		return !folder.IsPortable(name) || hasOtherCase || isStored()
 	case folder.IsPortable(name):
 		return false
-	case r.isWritable(): // If escaping makes the path too long, the warning should show the name that its writer knows.
-		return fsm.CheckPath(folder.EscapeIn(dir, name)) == nil
+	case r.name == api.AppsLibrary && !r.isWritable(): // See Escaped.
+		return isStored()
+	case spellingOf(v, r.id, path.Join(dir, name)) != "": // Runs of earlier releases have published decomposed accents as they were.
+		return isStored()
 	}
-	return isStored() // The library may have been writable.
+
+	// If escaping makes the path too long, the warning should show the name that its writer knows.
+	return fsm.CheckPath(folder.EscapeIn(dir, name)) == nil
+}
+
+// PathOf returns a library's path for one that a user has typed. It escapes the names that the library cannot have, and leaves those as
+// they are that are escaped already. The result may still be invalid.
+func PathOf(library, typed string) string {
+	names := strings.Split(norm.NFC.String(typed), "/")
+	for i, name := range names {
+		// A backslash or a control character is far more often a mistake in a script than a part of a name.
+		isMistake := strings.ContainsFunc(name, func(r rune) bool { return r == '\\' || unicode.IsControl(r) })
+		if escaped := Escaped(library, path.Join(names[:i]...), name); escaped != "" && !isMistake {
+			names[i] = path.Base(escaped)
+		}
+	}
+	return strings.Join(names, "/")
+}
+
+// Escaped returns a library's path for a name in a directory if the name must be escaped, and otherwise "". The library of the apps escapes
+// none, because a deployment can tell its author to rename the file.
+func Escaped(library, dir, name string) string {
+	isName := name != "" && name != "." && name != ".."
+	if !isName || library == api.AppsLibrary || folder.IsPortable(norm.NFC.String(name)) {
+		return ""
+	}
+
+	// If escaping makes the path too long, the error should show the name that the user knows.
+	escaped := folder.EscapeIn(path.Clean(dir), name)
+	if fsm.CheckPath(escaped) != nil {
+		return ""
+	}
+	return escaped
+}
+
+// CheckUpload fails if a path is invalid, or if some nodes could not restore one of its names yet.
+func CheckUpload(v fsm.View, name string) error {
+	original := folder.Original(name)
+	isLong := func(name string) bool { return folder.IsLong(name) && !folder.IsPortable(name) }
+	if v.FeatureLevel() < fsm.LevelLongNames && slices.ContainsFunc(strings.Split(original, "/"), isLong) {
+		return cmp.Or(fsm.CheckPath(original), fsm.CheckPath(name))
+	}
+	return fsm.CheckPath(name)
 }
 
 // HasOneWriter reports whether a library's patterns cover any file in a directory, whatever its name.

@@ -194,7 +194,7 @@ func (m *machine) start(state node.State) {
 		},
 	})
 	testkit.OK(t, err)
-	m.cfg.space = m.space
+	m.cfg.Space = m.space
 	if m.opening != nil {
 		m.openFolder = func(cfg folder.Config) (*folder.Folder, error) {
 			m.opening(cfg)

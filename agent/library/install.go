@@ -303,6 +303,7 @@ func (r *replica) putNow(f *folder.Folder, put func([]folder.File) ([]folder.Fil
 	}
 	r.notifyChanged(edits, left)
 	r.noteStale(files)
+	r.noteOpen(f, files)
 
 	now := time.Now()
 	r.mu.Lock()

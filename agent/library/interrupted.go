@@ -105,13 +105,17 @@ func (r *replica) settleChanges(ctx context.Context, started time.Time, discard 
 
 // isPublishing reports whether one of the changes in made, which an earlier scan has found, is still on its way. One that the library
 // refuses is not, or a forgotten file would keep a group on its node. A journal that was written after started counts, because it may
-// hold the only copy of what the run has consumed.
+// hold the only copy of what the run has consumed. So does a change since then that waits for free space.
 func (r *replica) isPublishing(made map[string]unpublished, started time.Time) bool {
 	for path, is := range r.unpublishedChanges() {
 		was, isMade := made[path]
 		isLeftJournal := is.stranded.After(started)
 		isOnItsWay := verdictOn(was, is, true, false, closeGrace).why == ""
-		if isMade && (isLeftJournal || isOnItsWay) {
+
+		// The file system's clock is coarse, and may lag a little.
+		isRecent := !is.since.Before(started) && (is.deleted || is.touched.After(started.Add(-time.Second)))
+		awaitsSpace := is.noSpace != "" && isRecent
+		if isMade && (isLeftJournal || isOnItsWay || awaitsSpace) {
 			return true
 		}
 	}

@@ -50,11 +50,11 @@ type Config struct {
 	// Note adds a remark to the output of a run that has ended without Run.Close. It may be nil.
 	Note func(fence uint64, text string)
 
+	Space      func(dir string) (free, total int64, err error) // see folder.Config.Space
 	Registerer prometheus.Registerer
 
-	locked  func(path string) bool             // test hook; see folder.Config.Locked
-	writers func(*os.File) folder.Writers      // test hook; see folder.Config.Writers
-	space   func(string) (int64, int64, error) // test hook; see folder.Config.Space
+	locked  func(path string) bool        // test hook; see folder.Config.Locked
+	writers func(*os.File) folder.Writers // test hook; see folder.Config.Writers
 
 }
 

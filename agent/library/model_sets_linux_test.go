@@ -169,7 +169,7 @@ func (m *setModel) round(r setRound) {
 		set[name] = fmt.Sprintf("generation %d, part %d", number, i)
 	}
 	if r.badName {
-		set["sales/p=Acme Inc./0.parquet"] = fmt.Sprint("generation ", number)
+		set["sales/p=Acme Inc."+strings.Repeat(":", 100)+"/0.parquet"] = fmt.Sprint("generation ", number) // It is too long to escape.
 	}
 	m.mu.Lock()
 	m.generations = append(m.generations, set)

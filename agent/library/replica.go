@@ -246,7 +246,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	l.mu.Unlock()
 	f, err := r.openAndReport(ctx, folder.Config{
 		Dir: r.dir, Library: r.id, Born: int64(r.born), Name: r.name, Disk: l.disk(r.id), Adopt: adopt, Now: l.cfg.Node.Now, Log: r.log,
-		Locked: l.cfg.locked, Writers: l.cfg.writers, Space: l.cfg.space, Document: r.documentOf, Escapes: r.escapes,
+		Locked: l.cfg.locked, Writers: l.cfg.writers, Space: l.cfg.Space, Document: r.documentOf, Escapes: r.escapes,
 		Ignores: r.ignores, Reclaim: l.reclaim,
 	})
 	switch {

@@ -31,6 +31,8 @@ type RunConfig struct {
 	Direct, SaysDirect bool
 	// Patience is how long the run waits for declared files that are still being fetched. It is at least publishTimeout.
 	Patience time.Duration
+	// OpenFiles, which may be nil, returns the absolute paths of the files that the work has open. Any goroutine may call it.
+	OpenFiles func() []string
 
 	Earlier   []*fsm.Occurrence // runs whose output this run may read
 	Dependent bool              // another task has started this run, so it must not begin without the output of Earlier
@@ -48,8 +50,8 @@ type Run struct {
 	remarks   []string // what the output must say about the run's start
 	stopped   []error  // the writable replicas that it may write to, but cannot wait for
 
-	leftChanges  bool // see LeftChanges
-	forbidsRetry bool // see ForbidsRetry
+	leftChanges bool // see LeftChanges
+	consumes    bool // see MayHaveConsumed
 }
 
 // runFiles is the part of a Run that concerns one library that is not writable.
@@ -73,9 +75,8 @@ type runFiles struct {
 	dirs   []fsm.FileChange       // the directory entries that the run publishes
 
 	keeping   folder.Keeping // set when the run is undone
-	consumes  bool           // see Run.mayHaveConsumed
+	consumes  bool           // see Run.MayHaveConsumed
 	leftovers string         // see sortOutSpared
-	disputed  string         // a file that the failed run has left, and that is named after both its own output and another run's
 }
 
 // BeginRun waits until the folders have reached the revision at which the run was claimed, and saves a copy of each file that the
@@ -139,9 +140,9 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 		return nil, err
 	}
 
-	run.forbidsRetry = run.mayHaveConsumed()
+	run.consumes = run.declaresBothKinds()
 	for _, p := range run.parts {
-		p.consumes = run.forbidsRetry
+		p.consumes = run.consumes
 		if !p.consumes || len(p.writes) == 0 {
 			continue
 		}

@@ -58,6 +58,9 @@ type unpublished struct {
 	refused string // why the library rejects it
 	unfit   string // why the file cannot be published, regardless of the library's limits
 
+	noSpace string    // why it waits for free space on this disk
+	touched time.Time // when the file was last written or renamed, which unlike since outlasts a restart; zero for a deletion
+
 	stranded time.Time // when a database's journal was last written, if no program is left to apply it
 
 	special     bool // it is a link or a special file, or the agent cannot examine it
@@ -74,6 +77,10 @@ func (w *watcher) noteScan(began time.Time) {
 		u := unpublished{
 			since: s.changedAt(), base: s.Base.Origin(), open: s.open, deleted: s.Gone, sending: w.busy[path] || w.batches == maxBatches,
 			unfit: s.withheld, blocked: to != nil && to.badName, unconfirmed: asks && s.guarded,
+		}
+		u.noSpace = s.noSpace
+		if !s.Gone {
+			u.touched = time.Unix(0, cmp.Or(s.Stat.Touched, s.Stat.Changed))
 		}
 		if s.stranded {
 			u.stranded = time.Unix(0, s.journal.Changed)
@@ -160,7 +167,8 @@ func (run *Run) checkParts(ctx context.Context, hasDependents bool) (notes []str
 		}
 
 		err = p.checkUnchanged(strays, run.cfg.Program)
-		matters := run.writesAnywhere() && (run.cfg.Program || hasDependents)
+		mayBeProgramsOwn := run.cfg.Program && (run.cfg.Direct || len(run.cfg.Writes) > 0) // It may not, with fsm.WritesNothing.
+		matters := mayBeProgramsOwn || run.writesAnywhere() && hasDependents
 		if err != nil && matters {
 			return notes, run.final(err)
 		}
@@ -212,26 +220,6 @@ func (r *replica) awaitScan(ctx context.Context, after time.Time, limit time.Dur
 		}
 	}
 	return true, nil
-}
-
-// conflicts returns the files that were changed during the run and have lost against another node's change. Logs do not count, because
-// an app may append to the same one on every node. made holds the changes that were unpublished when the work ended.
-func (w watchedFolder) conflicts(made map[string]unpublished) (paths []string) {
-	all, _ := w.f.Aside() //nolint:errcheck // Status reports it
-	v, began := w.r.libs.cfg.Node.View(), w.r.libs.cfg.Node.Now().Add(-time.Since(w.window.began)).Truncate(time.Second)
-	for _, a := range all {
-		if a.At.Before(began) || w.r.hasOneWriter(a.Path) || folder.IsLog(a.Path) {
-			continue
-		}
-		_, lost := made[a.Path]
-		if row := v.File(w.r.id, a.Path); row != nil {
-			lost = fileOf(row).Revision > w.complete && fileOf(row).From != w.r.diskNumber()
-		}
-		if lost {
-			paths = append(paths, a.Path)
-		}
-	}
-	return paths
 }
 
 // awaitEarlier waits until the files that the nodes of earlier runs published during those runs are installed here.

@@ -1,6 +1,7 @@
 package library
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,8 @@ type watchedFolder struct {
 	f        *folder.Folder
 	window   *runWindow
 	complete uint64 // the result of Folder.Complete when the run began
+
+	justAside []folder.Aside // the files that were set aside in the second in which the run began, but before it
 
 	writes   []string // the case-folded patterns that the task has for the library, or its document
 	anywhere bool     // see Run.writesAnywhere
@@ -63,7 +66,8 @@ func (run *Run) watch(ctx context.Context, all []*replica, writes map[string][]s
 			return err
 		}
 
-		w.window = &runWindow{began: time.Now(), direct: cfg.Direct}
+		w.window = &runWindow{began: time.Now(), direct: cfg.Direct, openFiles: cfg.OpenFiles, hadOpen: map[string]bool{}}
+		w.justAside = w.setAside()
 		w.complete = w.f.Complete()
 		declaresPaths := len(w.writes) > 0 && run.declares()
 		mayDelete := cfg.Direct || declaresPaths
@@ -112,9 +116,8 @@ func (run *Run) unwatch() {
 	}
 }
 
-// mayHaveConsumed reports whether the run is a program that declares paths in both kinds of library. A failure takes back its output,
-// but not its changes to the input, so a retry would succeed without those results.
-func (run *Run) mayHaveConsumed() bool {
+// declaresBothKinds reports whether the run is a program that declares paths in both kinds of library.
+func (run *Run) declaresBothKinds() bool {
 	hasOutput := slices.ContainsFunc(run.parts, func(p *runFiles) bool { return len(p.writes) > 0 })
 	hasInput := slices.ContainsFunc(run.watched, func(w watchedFolder) bool { return len(w.writes) > 0 })
 	return run.cfg.Program && hasOutput && hasInput
@@ -169,6 +172,7 @@ const maxNamed = 200
 type verdict struct {
 	why    string // why the run ends without the change
 	blocks bool   // a reload fails, and so does any other run if its task has dependents
+	fails  bool   // any run fails
 }
 
 // verdictOn decides about a change that was in the state was when the work ended. isOld means that it was already unpublished when the
@@ -184,6 +188,10 @@ func verdictOn(was, is unpublished, isOld, isLate bool, waited time.Duration) ve
 	isOver := isLate || waited >= maxChainWait
 
 	switch {
+	case is.noSpace != "" && !isOld && !isOver: // Space may be freed, and the change is then published at once.
+		return verdict{}
+	case is.noSpace != "":
+		return verdict{why: is.noSpace, blocks: !isOld, fails: !isOld}
 	case isWritten && (!hidesDeletion || isOver):
 		return verdict{why: "a program is still writing it"}
 	case is.unfit != "" && (graceOver || isOld):
@@ -255,7 +263,7 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 		}
 
 		// A run that was stopped while it waited has not published its files, whether or not another task needs them.
-		isNeeded := hasDependents || w.isReload
+		isNeeded := hasDependents || w.isReload || errors.As(blocked, new(resultError))
 		wasStopped := ctx.Err() != nil
 		matters := succeeded && (isNeeded || wasStopped)
 		if matters && blocked != nil && failure == nil {
@@ -265,11 +273,16 @@ func (run *Run) flushAll(ctx context.Context, succeeded, hasDependents bool) (no
 	return notes, failure
 }
 
+// resultError means that a run's own result is not in the library. It fails the run even if no other task needs that result.
+type resultError struct{ error }
+
 // flush waits until the changes in made are published, or cannot be. It returns a line about each file that is not. blocked
 // names the first of those without which dependent tasks must not run.
 func (w watchedFolder) flush(ctx context.Context, made map[string]unpublished, succeeded bool) (notes []string, blocked error) {
 	ended, limit, isStrict := w.window.ended, patience(succeeded), succeeded && w.isReload
 	awaited := maps.Clone(made)
+	delayed := map[string]bool{} // the files that have changed during the run, and lacked space
+	var missing string           // the note about a result of the run
 	for progress := ended; len(awaited) > 0 && w.r.shared.Load(); {
 		now := w.r.unpublishedChanges()
 		isLate := time.Since(progress) >= limit
@@ -285,6 +298,7 @@ func (w watchedFolder) flush(ctx context.Context, made map[string]unpublished, s
 
 			v := w.verdict(path, made[path], is, isStrict, isLate)
 			if v.why == "" {
+				delayed[path] = delayed[path] || is.noSpace != ""
 				continue
 			}
 
@@ -296,6 +310,9 @@ func (w watchedFolder) flush(ctx context.Context, made map[string]unpublished, s
 			notes = append(notes, withoutEntries(fmt.Sprintf("%q is not published: %s", path, v.why)))
 			if v.blocks && blocked == nil {
 				blocked = errors.New(notes[len(notes)-1])
+			}
+			if v.fails {
+				missing = cmp.Or(missing, notes[len(notes)-1])
 			}
 			if v.blocks && is.unfit != "" { // A retry that leaves the file as it is would succeed without it.
 				blocked = unfitError{errors.New(notes[len(notes)-1])}
@@ -313,7 +330,7 @@ func (w watchedFolder) flush(ctx context.Context, made map[string]unpublished, s
 		}
 	}
 
-	undone := w.undone(made)
+	undone, own := w.conflicts(made, delayed)
 	if isStrict && blocked == nil && len(undone) > 0 {
 		blocked = errors.New(undone[0])
 	}
@@ -321,17 +338,12 @@ func (w watchedFolder) flush(ctx context.Context, made map[string]unpublished, s
 		undone = append(undone, "an operator has put back files that were deleted or changed during the run")
 		blocked = unfitError{errors.New(undone[len(undone)-1])}
 	}
-	return append(notes, undone...), blocked
-}
 
-// undone returns a line about each file that the run may have changed, and that has lost against another node's change.
-func (w watchedFolder) undone(made map[string]unpublished) (lines []string) {
-	for _, path := range w.conflicts(made) {
-		if w.answersFor(path) {
-			lines = append(lines, withoutEntries(fmt.Sprintf("%q was set aside, because another node changed it at the same time", path)))
-		}
+	// A reload that has succeeded fails for all of these, and blocked says whether it may be retried.
+	if missing = cmp.Or(missing, own); missing != "" && !isStrict {
+		blocked = resultError{errors.New(missing)}
 	}
-	return lines
+	return append(notes, undone...), blocked
 }
 
 func (w watchedFolder) wasPutBack() bool {

@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
@@ -85,7 +86,9 @@ func withExports(t *testing.T, first, second string, test func(t *testing.T, m *
 }
 
 func TestRunSparesAnotherRunsTemporaryFileWhateverItsName(t *testing.T) {
-	for _, temporary := range []string{"tmp.Xq3zK1", "out/tmp.Xq3zK1", "out/.b.json.Xq3zK1", "out/sedXq3zK1", "tmp.Xq3zK1/rows", "out/b.tmp"} {
+	for _, temporary := range []string{
+		"tmp.Xq3zK1", "out/tmp.Xq3zK1", "out/.b.json.Xq3zK1", "out/sedXq3zK1", "tmp.Xq3zK1/rows", "out/b.tmp", "out/a.csv.tmp", "out/a.sql",
+	} {
 		for _, succeeds := range []bool{true, false} {
 			t.Run(fmt.Sprint(temporary, "/", succeeds), func(t *testing.T) {
 				withExports(t, "out/*.csv", "out/b.json", func(t *testing.T, m *machine, a, b *Run) {
@@ -103,71 +106,6 @@ func TestRunSparesAnotherRunsTemporaryFileWhateverItsName(t *testing.T) {
 				})
 			})
 		}
-	}
-}
-
-func TestRetryBesideAnotherRunDoesNotAppendToItsEarlierTemporaryFile(t *testing.T) {
-	for name, test := range map[string]struct{ declared, temporary string }{
-		"an added extension":    {"a.csv", "a.csv.tmp"},
-		"a replaced extension":  {"a.csv", "a.part"},
-		"a pattern":             {"*.csv", "a.csv.tmp"},
-		"a name in other cases": {"a.csv", "A.TMP"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withExports(t, test.declared, "b.json", func(t *testing.T, m *machine, a, b *Run) {
-				m.write(test.temporary, "row\n")
-				_, err := m.endProgram(a, false, false)
-				testkit.OK(t, err)
-				if got, want := fmt.Sprint(m.aside()), "["+test.temporary+"=row\n]"; got != want {
-					t.Errorf("%q is set aside, want %q", got, want)
-				}
-
-				if a.ForbidsRetry() {
-					t.Error("ForbidsRetry = true, although the run has left nothing")
-				}
-
-				retry := m.beginProgramOf("a", RunConfig{Writes: []string{"documents/" + test.declared}})
-				earlier, _ := os.ReadFile(m.at(test.temporary))
-				m.write(test.temporary, string(earlier)+"row\n")
-				testkit.OK(t, os.Rename(m.at(test.temporary), m.at("a.csv")))
-				_, err = m.endProgram(retry, true, false)
-				testkit.OK(t, err)
-				m.wantFiles("a.csv", "row\n")
-
-				_, err = m.endProgram(b, true, false)
-				testkit.OK(t, err)
-			})
-		})
-	}
-}
-
-func TestRunLeavesAFileThatMayBeAnothersAndForbidsARetryThatCouldAppendToIt(t *testing.T) {
-	for name, test := range map[string]struct {
-		first, second, temporary string
-		succeeds, forbidsRetry   bool
-	}{
-		"it is named after both":  {"b.xlsx", "b.csv", "b.tmp", false, true},
-		"the other is compressed": {"b.csv", "b.csv.gz", "b.csv.tmp", false, true},
-		"the first run succeeds":  {"b.xlsx", "c.csv", "b.tmp", true, false},
-		"mktemp has named it":     {"b*.xlsx", "c.csv", "bXq3zK1", false, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withExports(t, test.first, test.second, func(t *testing.T, m *machine, a, b *Run) {
-				m.write(test.temporary, "first\n")
-				output, err := m.endProgram(a, test.succeeds, false)
-				testkit.OK(t, err)
-				saysSo := strings.Contains(output, "not retried") && strings.Contains(output, test.temporary)
-				if a.ForbidsRetry() != test.forbidsRetry || saysSo != test.forbidsRetry {
-					t.Errorf("ForbidsRetry = %t with the output %q, want %t", a.ForbidsRetry(), output, test.forbidsRetry)
-				}
-
-				m.write(test.temporary, m.file(test.temporary)+"last\n")
-				testkit.OK(t, os.Rename(m.at(test.temporary), m.at(test.second)))
-				_, err = m.endProgram(b, true, false)
-				testkit.OK(t, err)
-				m.wantFiles(test.second, "first\nlast\n")
-			})
-		})
 	}
 }
 
@@ -205,6 +143,26 @@ func TestLeftoverStaysWhileAnyOtherRunIsActive(t *testing.T) {
 		testkit.OK(t, err)
 		wantText(t, "the last run's output", output, `"forgotten" is not published, and stays`)
 		m.wantFiles("forgotten", "of a")
+
+		sleepAndSettle(time.Minute)
+		m.wantReport(`"forgotten" is not published: add it to the writes of the task that made it: a or b`)
+	})
+}
+
+func TestLeftoverThatIsOpenWhenTheDeclaredRunsEndStillRaisesAWarning(t *testing.T) {
+	withExports(t, "a.csv", "b.csv", func(t *testing.T, m *machine, a, b *Run) {
+		direct := m.beginDirect()
+		file := m.openForWriting("forgotten")
+		for _, run := range []*Run{a, b} {
+			_, err := m.endProgram(run, true, false)
+			testkit.OK(t, err)
+		}
+
+		testkit.OK(t, file.Close())
+		_, err := m.endProgram(direct, true, false)
+		testkit.OK(t, err)
+		sleepAndSettle(time.Minute)
+		m.wantReport(`"forgotten" is not published`)
 	})
 }
 

@@ -83,8 +83,8 @@ func TestRunThatDeclaresOnlySomeFilesKeepsAndRemovesTheirDirectory(t *testing.T)
 func TestWhatCannotBeReplicatedFailsEveryRunWithItsName(t *testing.T) {
 	for name, work := range map[string]func(m *machine){
 		"out/latest": func(m *machine) { os.Symlink("v1", m.at("out/latest")) },
-		"out/old":    func(m *machine) { os.Link(m.at("../link"), m.at("out/old")) }, // with an earlier time, as from rsync -a
-		"out/10:30":  func(m *machine) { os.Mkdir(m.at("out/10:30"), 0o755) },
+		"out/old":    func(m *machine) { os.Link(m.at("../link"), m.at("out/old")) },                   // with an earlier time, as from rsync -a
+		"out/10:30":  func(m *machine) { os.Mkdir(m.at("out/10:30"+strings.Repeat(":", 100)), 0o755) }, // too long to escape
 		"out/v1": func(m *machine) {
 			os.Rename(m.at("out/v1"), m.at("out/v2"))
 			os.Symlink("v2", m.at("out/v1"))

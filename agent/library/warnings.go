@@ -26,6 +26,12 @@ const (
 	overdueOpen = 2 * maxUnstable  // the same limit while a program is still writing the file
 )
 
+// What follows the slash in a replica's code ends the ID of its warning. These last for days, so a silence must not cover other files.
+const (
+	WarnUndone    = api.WarnLibrarySetAside + "/undone"
+	warnLeftovers = api.WarnLibraryUnpublished + "/leftovers"
+)
+
 // tally counts files for a warning, and keeps one as an example.
 type tally struct {
 	files     int
@@ -74,7 +80,7 @@ func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 	}
 
 	if now.Sub(r.loop.asideAt) >= retryEvery {
-		r.loop.aside = r.asideWarnings(f)
+		r.loop.aside = append(r.asideWarnings(f), undoneWarnings(f.Undone())...)
 		r.loop.asideAt = now
 	}
 	return slices.Concat(out, r.loop.aside, r.eventWarnings(now))
@@ -95,6 +101,23 @@ func (r *replica) asideWarnings(f *folder.Folder) []fsm.CarrierWarning {
 		return nil
 	}
 	return []fsm.CarrierWarning{{Code: api.WarnLibrarySetAside, Text: files.text("set aside")}}
+}
+
+// undoneWarnings returns the warning about the output that failed runs have had taken back, if any. It may be the only copy of their input.
+func undoneWarnings(last folder.Undone) []fsm.CarrierWarning {
+	if last.Runs == 0 {
+		return nil
+	}
+
+	what := fmt.Sprintf("a failed run's output, such as %q, is", clip(last.File, 80))
+	if last.File == "" {
+		what = "a failed run's output has been deleted, and its empty directory is"
+	}
+	text := fmt.Sprintf("%s kept in %s until %s", what, last.Dir, last.Until.UTC().Format(time.RFC3339))
+	if last.Runs > 1 {
+		text += fmt.Sprintf("; %d earlier ones expire sooner", last.Runs-1)
+	}
+	return []fsm.CarrierWarning{{Code: WarnUndone, Text: text}}
 }
 
 // event is something that has happened to a run, and that a warning reports for eventLife.

@@ -182,12 +182,12 @@ func (r *replica) massDeletion(e *exemption) string {
 	if gone.Files < manyGone || gone.Files <= row.Files {
 		return ""
 	}
-	return fmt.Sprintf("after %s, %d files were deleted during task %q; to reset their whole folder, which also undoes results and "+
-		"later deliveries, run usher file restore %s --at %[1]s; for single files, run usher file list --deleted %[5]s and "+
+	return fmt.Sprintf("after %s, %d files were deleted during task %q; unless it has consumed them, reset their whole folder, with "+
+		"later deliveries, by usher file restore %s --at %[1]s; for single files, run usher file list --deleted %[5]s and "+
 		"usher file restore %[5]s/PATH@REVISION", gone.After, gone.Files, e.Task, gone.Folder, r.name)
 }
 
-// Deletions describes deleted files, with the arguments of the command that restores them.
+// Deletions describes deleted files, with the arguments of the commands that list or restore them.
 type Deletions struct {
 	Files  int
 	Folder string // LIBRARY/DIRECTORY, quoted for a shell

@@ -21,6 +21,8 @@ import (
 type result struct {
 	idle    bool        // skipped, because the cluster has a newer version
 	refused string      // why the library rejects the change
+	needs   int64       // if it is refused for lack of space on this disk, the bytes that its copy needs
+	noSpace string      // refused, if that is so for any change of its group
 	taken   folder.File // the file's copy, which the next attempt reuses
 	spoiled bool        // a program wrote to the file during the copy
 	stored  bool        // a new copy is on the disk
@@ -102,8 +104,11 @@ const (
 func (w *watcher) settle(b batch) {
 	w.batches--
 	now := time.Now()
-	refused, added := map[int]bool{}, map[int]int{}
+	refused, added, noSpace := map[int]bool{}, map[int]int{}, map[int]string{}
 	for i, s := range b.all {
+		if b.results[i].needs > 0 {
+			noSpace[s.group] = b.results[i].refused
+		}
 		refused[s.group] = refused[s.group] || b.results[i].refused != ""
 		if s.survives {
 			added[s.group]-- // The file's new name is no new file.
@@ -114,6 +119,7 @@ func (w *watcher) settle(b batch) {
 	for i, s := range b.all {
 		delete(w.busy, s.Path)
 		s.result = b.results[i]
+		s.noSpace = noSpace[s.group]
 		// The file may have changed meanwhile, and then another pendingChange tracks it.
 		// Back off if a copy was wasted, so that a busy file does not keep the disk busy too.
 		if is := w.seen[s.Path]; is != nil && (s.spoiled || s.stored && (b.err != nil || refused[s.group])) {
@@ -238,7 +244,7 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 		p.result.spoiled = true
 		return false, nil
 	case errors.As(err, &full):
-		p.result.refused = err.Error()
+		p.result.refused, p.result.needs = err.Error(), max(full.Size, p.Stat.Size)
 		return false, nil
 	case errors.Is(err, fs.ErrPermission):
 		p.result.refused = "the agent's user cannot read it: " + w.f.AccessAdvice(p.Path)

@@ -25,6 +25,9 @@ type runWindow struct {
 	closed       time.Time // when a whole scan had found all of the run's changes
 	direct       bool      // see RunConfig.Direct
 	putBack      bool      // an operator has undone changes that were made during the run
+
+	openFiles func() []string // see RunConfig.OpenFiles; it never changes
+	hadOpen   map[string]bool // see replica.noteOpen
 }
 
 // includes reports whether a change that was first seen at a time may be the run's.

@@ -80,17 +80,11 @@ func TestOnlyADirectRunPublishesAfterItIsEnded(t *testing.T) {
 // unsafeRetry is the FileChanges of a program whose end leaves files with which a retry could get wrong results.
 type unsafeRetry struct {
 	slowFlush
-	isClosed bool
 }
 
-func (u *unsafeRetry) Close(bool) string {
-	u.isClosed = true
-	return ""
-}
+func (*unsafeRetry) MayHaveConsumed() bool { return true }
 
-func (u *unsafeRetry) ForbidsRetry() bool { return u.isClosed }
-
-func TestFailedProgramIsNotRetriedIfItsFilesForbidIt(t *testing.T) {
+func TestFailedProgramIsNotRetriedIfItMayHaveConsumedItsInput(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.nodes[0]

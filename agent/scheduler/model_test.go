@@ -25,8 +25,10 @@ type model struct {
 	log    []string
 }
 
-func newModel(t *testing.T, seed uint64) *model {
-	c := newState(t, 3, fsm.FeatureLevel)
+func newModel(t *testing.T, seed uint64) *model { return newModelAt(t, seed, fsm.FeatureLevel) }
+
+func newModelAt(t *testing.T, seed uint64, level uint32) *model {
+	c := newState(t, 3, level)
 	for i := range 3 {
 		c.nodes = append(c.nodes, &member{c: c, id: nodeName(i), f: c.truth, status: peer.StatusAlive})
 		c.must(&fsm.OfferWork{ID: nodeName(i), Slots: 1 + i, Programs: []string{"p"}})

@@ -30,6 +30,9 @@ func (r *taskRound) endRound() bool {
 func (r *taskRound) roundReason() string {
 	for i := range r.task.Triggers {
 		g := &r.task.Triggers[i]
+		if name := g.OutOfStep(); name != "" {
+			return "all-of: the success of task " + name + " is from a test run or an earlier round, so its next one is awaited"
+		}
 		if !g.Round.Waits() {
 			continue
 		}

@@ -51,6 +51,9 @@ type Job struct {
 
 	// Lease is when the lease ends. The job's context ends then too, unless this process hangs.
 	Lease *supervise.Deadline
+
+	// Processes describes those of a program while it runs.
+	Processes *supervise.Tree
 }
 
 // Outcome is how a job ended.

@@ -174,6 +174,7 @@ func (w *worker) forgetEnded(view fsm.View, mine []*fsm.Occurrence) slotUse {
 func (w *worker) newJob(v fsm.View, o *fsm.Occurrence, t *fsm.Task) *job {
 	j := &job{Scheduler: w.Scheduler, recordCtx: w.recordCtx, id: o.ID(), ended: make(chan jobState, 1), Job: Job{
 		Task: o.Task, Due: o.Due.Time(), Attempt: o.Attempt, Fence: o.Fence, Engine: o.Engine, Lease: new(supervise.Deadline),
+		Processes: new(supervise.Tree),
 	}}
 	if t != nil {
 		j.Document, j.Timeout, j.Zone = t.Document, t.Timeout, ZoneOf(v, t)
@@ -196,7 +197,7 @@ func patienceOf(t *fsm.Task, o *fsm.Occurrence, now time.Time) time.Duration {
 	}
 
 	// The retry goes to another node if there is one, where the files may be ready. But they may be ready here before it is due.
-	if t.Attempts > 1 {
+	if t.Attempts > 1 || taskspec.RunsOnce(t.Action, t.Call.Method) {
 		return min(t.RetryDelay, t.CatchUp)
 	}
 	return t.CatchUp
@@ -351,8 +352,7 @@ func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, p
 		out.Output = j.withNote(note, out.Output)
 	}
 
-	// Only Close finds out what a failure leaves behind.
-	if closed, ok := files.(interface{ ForbidsRetry() bool }); ok && out.Err != nil && closed.ForbidsRetry() {
+	if run, ok := files.(interface{ MayHaveConsumed() bool }); ok && out.Err != nil && run.MayHaveConsumed() {
 		out.Permanent = true
 	}
 	return out, published
@@ -513,7 +513,13 @@ func (j *job) recordEnd(o Outcome) jobState {
 		Rows: o.Rows, Took: o.Took, Output: truncateOutput(o.Output),
 	}
 	// Other tasks have several attempts by default, so fewer are their owner's choice.
-	c.Unsent = o.Unsent && taskspec.IsSentOnce(j.Call.Method)
+	c.Unsent = o.Unsent && taskspec.RunsOnce(j.Action, j.Call.Method)
+
+	// During an upgrade, programs still have three attempts by default. A retry could append to a temporary file of declared output.
+	hasOutput := j.Action == fsm.ActionExec && !j.Files.Direct && len(j.Files.Writes) > 0
+	if hasOutput && !o.Unsent && j.cfg.Store.View().FeatureLevel() < fsm.LevelRunOnce {
+		c.Permanent = c.Permanent || o.Err != nil
+	}
 	c.Unpublished = o.unpublished && j.Files.Direct
 
 	result := "succeeded"

@@ -293,6 +293,45 @@ func TestUnsentPostIsTriedThreeTimesWithOneAttempt(t *testing.T) {
 	}
 }
 
+func TestProgramIsTriedAgainOnlyIfThatCannotRepeatItsWork(t *testing.T) {
+	for name, tc := range map[string]struct {
+		level              uint32
+		writes             string
+		attempts, launches int
+		unsent             bool
+	}{
+		"it has not started":                   {fsm.FeatureLevel, "out/a", 1, 3, true},
+		"it has started":                       {fsm.FeatureLevel, "out/a", 1, 1, false},
+		"its task asks for attempts":           {fsm.FeatureLevel, "out/a", 3, 3, false},
+		"it declares output during an upgrade": {fsm.LevelRunOnce - 1, "out/a", 3, 1, false},
+		"it has not started during an upgrade": {fsm.LevelRunOnce - 1, "out/a", 3, 3, true},
+		"it writes nothing during an upgrade":  {fsm.LevelRunOnce - 1, fsm.WritesNothing, 3, 3, false},
+	} {
+		bubble(t, func(t *testing.T) {
+			c := newClusterAt(t, 1, tc.level)
+			m := c.nodes[0]
+			m.stop()
+			m.programs = []string{"p"}
+			m.start()
+			m.work = func(context.Context, Job) Outcome {
+				return Outcome{Err: errors.New("exit status 1"), Unsent: tc.unsent}
+			}
+			library := c.must(&fsm.PutLibrary{Name: "out", Copies: 1, Least: 1}).Revision
+			c.must(&fsm.ReportCarrier{Node: m.id, Library: library, Disk: make([]byte, 16), Folder: "/out"})
+			c.must(&fsm.OfferWork{ID: m.id, Slots: 1, Programs: []string{"p"}})
+
+			task := one("import")
+			task.Document, task.Action, task.Program, task.Attempts = "", fsm.ActionExec, "p", tc.attempts
+			c.must(&fsm.PutWritingTask{Task: task, Writes: []string{tc.writes}})
+			c.lead(m)
+			time.Sleep(time.Minute)
+			if state, launches := c.only("import").State, len(c.launches("import")); state != fsm.OccurrenceFailed || launches != tc.launches {
+				t.Errorf("%s: the run is %s after %d launches, want a failure after %d", name, state, launches, tc.launches)
+			}
+		})
+	}
+}
+
 func TestParallelSettingLimitsConcurrentRuns(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)

@@ -352,7 +352,7 @@ func fileErrors() []errorCase {
 		{"logo-no-file", []string{"application", "set", "grafana", "--logo", "testdata/no.png"}, nothing},
 		{"logo-as-a-value", []string{"setting", "set", "site.logo", "my logo.png"}, nothing},
 		{"file-out-of-the-folder", []string{"file", "put", "testdata/secret.txt", "documents/../../etc/passwd"}, nothing},
-		{"file-not-on-windows", []string{"file", "put", "testdata/secret.txt", "documents/con.txt"}, nothing},
+		{"file-not-on-windows", []string{"file", "put", "testdata/secret.txt", `documents/a\b.txt`}, nothing},
 		{"file-for-a-folder", []string{"file", "put", "testdata/secret.txt", "documents/2030"}, nothing},
 		{"file-not-local", []string{"file", "put", "absent.txt", "documents/"}, nothing},
 		{"file-without-name", []string{"file", "put", "-", "documents/"}, nothing},

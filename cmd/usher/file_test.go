@@ -640,22 +640,52 @@ func TestGetWritesToStandardOutput(t *testing.T) {
 	}
 }
 
-func TestPutRejectsNamesThatWindowsForbids(t *testing.T) {
+func TestPutRejectsNamesThatCannotBeEscaped(t *testing.T) {
 	if os.PathSeparator != '/' {
 		t.Skip("this system cannot have them either")
 	}
 	f, l := newFixture(t), newFakeLibrary(t, nil)
-	dir := writeFiles(t, t.TempDir(), map[string]string{"ok": "", "a:b": "", "nul.txt": "", "what?/1": "", "what?/2": "", "x": "", "X": ""})
+	long := strings.Repeat(":", 100)
+	dir := writeFiles(t, t.TempDir(), map[string]string{"ok": "", "a:b": "", long + "/1": "", long + "/2": "", "x": "", "X": ""})
 	code, _, err := l.run(f, "file", "put", dir, "documents")
-	want := `usher: 4 names cannot be used in a library:
-  "a:b" cannot be a file's path: Windows allows none of \ : * ? " < > | and no control characters
-  "nul.txt" cannot be a file's path: Windows reserves that name for a device
-  "what?" cannot be a file's path: Windows allows none of \ : * ? " < > | and no control characters
+	want := `usher: 2 names cannot be used in a library:
+  "` + long + `" cannot be a file's path: Windows allows none of \ : * ? " < > | and no control characters
   DIR/X and DIR/x would be the same file on Windows
 next: rename or move these files, then try again; nothing was changed
 `
 	if diff := cmp.Diff(want, strings.ReplaceAll(err, dir, "DIR")); code != command.ExitFailed || diff != "" || l.uploads > 0 {
 		t.Errorf("file put: exit %d, %d uploads, want a failure and none (-want +got):\n%s", code, l.uploads, diff)
+	}
+}
+
+func TestFileCommandsAcceptNamesThatWindowsForbids(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux restores such names")
+	}
+	const name = "Minutes 10:30.txt"
+	l, source, target := newFakeLibrary(t, nil), writeFiles(t, t.TempDir(), map[string]string{name: "text", "nul/a": "a"}), t.TempDir()
+
+	for _, args := range [][]string{
+		{"put", filepath.Join(source, name), "documents/"},
+		{"put", source, "documents/all"},
+		{"get", "documents/" + name, target},
+		{"get", "documents/all", target},
+		{"move", "documents/" + name, "documents/done/"},
+		{"copy", "documents/all/nul", "documents/"},
+		{"remove", "documents/all/" + name, "--yes"},
+		{"history", "documents/done/" + name},
+	} {
+		if code, _, said := l.run(newFixture(t), append([]string{"file"}, args...)...); code != 0 {
+			t.Fatalf("file %q: exit %d, %s; want a success", args, code, said)
+		}
+	}
+
+	want := []string{"%esc%~nul/a", "all/%esc%nul/a", "done/%esc%%4Dinutes 10%3A30.txt"}
+	if got := slices.Sorted(maps.Keys(l.files)); !slices.Equal(got, want) {
+		t.Errorf("the library has %q, want %q", got, want)
+	}
+	if diff := cmp.Diff(map[string]string{name: "text", "nul/a": "a"}, readFiles(t, target)); diff != "" {
+		t.Errorf("the downloaded files differ (-want +got):\n%s", diff)
 	}
 }
 

@@ -288,9 +288,9 @@ func drained(own *api.Count) api.Node {
 func nodes() api.List[api.Node] {
 	return api.List[api.Node]{Items: []api.Node{
 		node1(),
-		{ID: id2, Name: "bi-2", Class: peer.ClassServer, Status: peer.StatusFailed, State: peer.StateActive, Voter: true, Door: "10.0.0.2:8080", ClusterAddr: "10.0.0.2:14747"},
+		{ID: id2, Name: "bi-2", Class: peer.ClassServer, Status: peer.StatusFailed, State: peer.StateActive, Voter: true, Role: "voter", Door: "10.0.0.2:8080", ClusterAddr: "10.0.0.2:14747"},
 		// A name with an escape sequence must not reach the terminal.
-		{ID: id3, Name: "bi-3\x1b[2J", Class: peer.ClassServer, Status: peer.StatusAlive, State: peer.StateDraining, Load: api.NodeLoad{ReportAge: 1, CPUPermille: 5}},
+		{ID: id3, Name: "bi-3\x1b[2J", Class: peer.ClassServer, Status: peer.StatusAlive, State: peer.StateDraining, Role: "non-voter", Load: api.NodeLoad{ReportAge: 1, CPUPermille: 5}},
 	}}
 }
 
@@ -651,6 +651,7 @@ func (a *fakeAPI) fillTasks() {
 		api.Output{Attempt: 1, Node: ref(id1, "bi-1"), Text: "20000 rows\n", From: 40, Next: 51, Done: true})
 	shown := task1()
 	shown.Runs, shown.Usual = past.Runs, past.Usual
+	shown.Successes = []api.Success{{Trigger: "all-of load clean within 2h", Task: "load", At: commandtest.Ago(50 * time.Minute), ByHand: true}}
 	shown.Chain = []api.Link{
 		{Task: "load", Step: -1, State: "succeeded", At: commandtest.Ago(50 * time.Minute)}, {Task: "report", Step: 1, Paused: true},
 		{Task: "tell", Step: 2, HeldBy: []string{"report"}, State: "failed", At: commandtest.Ago(time.Hour), Error: "exit code 1"},

@@ -49,6 +49,7 @@ const (
 func TestRollingUpgrade(t *testing.T) {
 	withRelease(t, released.Latest().Name(), released.Latest(), func(ctx context.Context, u *upgradeCluster) {
 		users, level := u.users(ctx), u.release.Level
+		u.usher(ctx, u.old, u.Agents[0], "task", "add", "book", "--program", "book", "--trigger", "external")
 		u.check(ctx, u.Agents[0], level)
 		for _, step := range []struct {
 			agent  int
@@ -59,6 +60,12 @@ func TestRollingUpgrade(t *testing.T) {
 			before := users.nodesByUser(ctx)
 			u.restart(ctx, step.binary, a)
 			u.check(ctx, a, step.level)
+
+			book, err := a.Client.Task(ctx, "book")
+			testkit.OK(u.t, err)
+			if runsOnce := book.Attempts == 1; runsOnce != (step.level >= fsm.LevelRunOnce) {
+				u.t.Errorf("at level %d, the stored program has %d attempts, want one only from level %d", step.level, book.Attempts, fsm.LevelRunOnce)
+			}
 			for user, node := range users.nodesByUser(ctx) {
 				if was := before[user]; node != was && was != a.Name {
 					u.t.Errorf("upgrading %s moved %s from %s to %s, want the session to stay", a.Name, user, was, node)

@@ -84,7 +84,7 @@ func taskDialog(v *request) (*dialog, error) {
 			Help: v.T("One pattern per line. Enter direct for an importer in a writable library, or none."),
 		},
 		{Name: "tag", Label: v.T("Required node tag"), Value: t.Tag, Hint: v.T("any node"), Offer: offerTags},
-		{Name: "attempts", Label: v.T("Attempts"), Value: attempts, Hint: v.T("3, or 1 for POST and PATCH")},
+		{Name: "attempts", Label: v.T("Attempts"), Value: attempts, Hint: v.T("3, or 1 for programs, POST and PATCH")},
 		{
 			Name: "retry_delay", Label: v.T("Delay between attempts"), Value: retryDelay, Hint: "10m",
 			Help: v.T("If empty, the delay starts at 2 seconds and doubles."),

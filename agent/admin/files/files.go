@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -529,14 +530,20 @@ func replicaWarnings(s overview.State, l *fsm.Library, c *fsm.Carrier) (out []ap
 		}
 
 		next := "run usher library status " + l.Name + " on " + node
-		if reported.Code == api.WarnLibrarySetAside {
-			next += ", and as root copy what you need and delete the files below " + c.Folder + "/" + fsm.OwnFolder + "/aside"
+		switch own := c.Folder + "/" + fsm.OwnFolder; reported.Code {
+		case api.WarnLibrarySetAside:
+			next += ", and as root copy what you need and delete the files below " + own + "/aside"
+		case library.WarnUndone:
+			next = "as root on " + node + ", copy what you need and delete the directories in " + own + "/undone"
 		}
-		w := overview.NewWarning(reported.Code, api.WarningObject{Kind: "library", Name: l.Name},
+
+		code, part, _ := strings.Cut(reported.Code, "/")
+		if i > 0 && all[i-1].Code == reported.Code {
+			part = "files"
+		}
+		w := overview.NewWarning(code, api.WarningObject{Kind: "library", Name: l.Name},
 			fmt.Sprintf("library %s on node %s: %s", l.Name, node, reported.Text), next)
-		if w.ID += "/" + node; i > 0 && all[i-1].Code == reported.Code {
-			w.ID += "/files"
-		}
+		w.ID = path.Join(w.ID, node, part)
 		out = append(out, w)
 	}
 	return out

@@ -6,6 +6,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // settleWithin is how long a running node may take to publish what an interrupted run has left, before a warning says so.
@@ -19,7 +20,7 @@ func interruptionWarnings(s overview.State) (out []api.Warning) {
 		for _, i := range s.View.InterruptionsOn(n.ID) {
 			switch {
 			case i.Released, !isDown && s.Now < i.At.Add(settleWithin):
-			case i.Alone:
+			case i.Alone && s.View.FeatureLevel() < fsm.LevelRunOnce:
 				waiting = append(waiting, "task "+i.Task)
 			default:
 				waiting = append(waiting, "task "+i.Task+" and the direct programs of its group")
@@ -39,7 +40,7 @@ func interruptionWarnings(s overview.State) (out []api.Warning) {
 
 		out = append(out, overview.NewWarning(api.WarnDirectInterrupted, api.WarningObject{Kind: "node", Name: n.Name},
 			"node "+n.Name+" may have work that is not published, so these wait for it: "+excerpt.List(waiting, 5, "; "),
-			next+"; to go on without that work: usher node standby "+n.Name+" --abandon-work",
+			next+"; --writes none frees a program that uses no library; to go on without that work: usher node standby "+n.Name+" --abandon-work",
 			api.Action{Command: "node standby --abandon-work", Name: n.Name}))
 	}
 	return out

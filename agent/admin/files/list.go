@@ -7,11 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/text/unicode/norm"
-
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
@@ -44,7 +43,7 @@ func listFiles(c *rest.Call) (api.List[api.File], error) {
 		return api.List[api.File]{}, err
 	}
 	out, last := api.List[api.File]{Items: []api.File{}}, ""
-	for f := range v.FilesBelow(row.ID(), norm.NFC.String(c.Param("prefix")), w.After) {
+	for f := range v.FilesBelow(row.ID(), library.PathOf(row.Name, c.Param("prefix")), w.After) {
 		if !c.Caller.Scope.IncludesFile(row.Name, f.Path) {
 			continue
 		}
@@ -142,7 +141,7 @@ func fileIn(c *rest.Call, v fsm.View) (*fsm.Library, *fsm.File, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	path := norm.NFC.String(c.Request.PathValue("path"))
+	path := library.PathOf(row.Name, c.Request.PathValue("path"))
 	f := v.File(row.ID(), path)
 	if f == nil || !c.Caller.Scope.IncludesFile(row.Name, path) {
 		p := rest.NotFound("there is no file %q in library %s", excerpt.Of(path, 256), row.Name)
@@ -191,7 +190,7 @@ func browseLibrary(c *rest.Call) (api.List[api.Entry], error) {
 	if err != nil {
 		return api.List[api.Entry]{}, err
 	}
-	dir := strings.Trim(norm.NFC.String(c.Param("folder")), "/")
+	dir := library.PathOf(row.Name, strings.Trim(c.Param("folder"), "/"))
 	if dir != "" {
 		dir += "/"
 	}

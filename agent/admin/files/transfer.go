@@ -11,8 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/text/unicode/norm"
-
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
@@ -151,8 +149,8 @@ func targetFile(c *rest.Call) (*fsm.Library, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	path := norm.NFC.String(c.Request.PathValue("path"))
-	if err := fsm.CheckPath(path); err != nil {
+	path := library.PathOf(row.Name, c.Request.PathValue("path"))
+	if err := library.CheckUpload(c.Backend().View(), path); err != nil {
 		return nil, "", err
 	}
 	if !c.Caller.Scope.IncludesFile(row.Name, path) {
@@ -333,8 +331,8 @@ func changesOf(c *rest.Call, in api.FileChanges) (*fsm.Library, []fsm.FileChange
 }
 
 func changeOf(c *rest.Call, v fsm.View, row *fsm.Library, in api.FileChange) (fsm.FileChange, error) {
-	out := fsm.FileChange{Path: norm.NFC.String(in.Path), Deleted: in.Delete, Executable: in.Executable, Size: in.Size}
-	if err := fsm.CheckPath(out.Path); err != nil {
+	out := fsm.FileChange{Path: library.PathOf(row.Name, in.Path), Deleted: in.Delete, Executable: in.Executable, Size: in.Size}
+	if err := library.CheckUpload(v, out.Path); err != nil {
 		return out, err
 	}
 	if !c.Caller.Scope.IncludesFile(row.Name, out.Path) {
@@ -378,10 +376,10 @@ func changeOf(c *rest.Call, v fsm.View, row *fsm.Library, in api.FileChange) (fs
 
 // sourceOf returns the version that PATH or PATH@REVISION refers to.
 func sourceOf(c *rest.Call, v fsm.View, row *fsm.Library, from string) (fsm.Version, error) {
-	path, revision := norm.NFC.String(from), ""
+	path, revision := library.PathOf(row.Name, from), ""
 	f := v.File(row.ID(), path)
-	if i := strings.LastIndexByte(path, '@'); f == nil && i > 0 && i < len(path)-1 {
-		path, revision = path[:i], path[i+1:]
+	if i := strings.LastIndexByte(from, '@'); f == nil && i > 0 && i < len(from)-1 {
+		path, revision = library.PathOf(row.Name, from[:i]), from[i+1:]
 		f = v.File(row.ID(), path)
 	}
 	if f == nil || !c.Caller.Scope.IncludesFile(row.Name, f.Path) {

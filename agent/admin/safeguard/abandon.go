@@ -33,10 +33,9 @@ func AbandonedWork(l locale.Locale, v fsm.View, n *fsm.Node) (out []api.Caution)
 			continue
 		}
 		if gone := library.DeletedBy(v, row, replica.Number, since[row.ID()], nil); gone.Files > 0 {
+			// A restore is not offered, because an importer would book the files again whose results it has published elsewhere.
 			out = append(out, Warning(l.T("deletions that node %s has published since then: %d; their results may be missing; "+
-				"to reset their whole folder, which also undoes results and later deliveries, run usher file restore %s --at %s; "+
-				"for single files, run usher file list --deleted %s and usher file restore %s/PATH@REVISION",
-				n.Name, gone.Files, gone.Folder, gone.After, row.Name, row.Name))...)
+				"usher file list --deleted %s shows them", n.Name, gone.Files, gone.Folder))...)
 		}
 	}
 

@@ -39,7 +39,7 @@ func germanConsoleTasks() map[string]string {
 		"at %02d:%02d":                                         "um %02d:%02d",
 		"Attempt %d %s":                                        "Versuch %d: %s",
 		"Attempt %d, on %s.":                                   "Versuch %d, auf %s.",
-		"3, or 1 for POST and PATCH":                           "3, bei POST und PATCH 1",
+		"3, or 1 for programs, POST and PATCH":                 "3, bei Programmen, POST und PATCH 1",
 		"Delay between attempts":                               "Pause zwischen Versuchen",
 		"Attempts":                                             "Versuche",
 		"Blackout windows":                                     "Sperrzeiten",

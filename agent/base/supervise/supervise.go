@@ -48,9 +48,15 @@ type Options struct {
 	// on Windows.
 	Abandoned func([]Process)
 
+	// Tree, if it is not nil, describes the processes until Run returns.
+	Tree *Tree
+
 	// Sandbox, if it is not nil, confines the program, but not its supervisor.
 	Sandbox *sandbox.Rules
 }
+
+// StartError means that the supervisor could not start the program, although Options.Started has been called.
+type StartError struct{ error }
 
 // Process describes a running process. On other systems than Linux, it stands for a whole group, and has only a placeholder as its name.
 type Process struct {
@@ -76,7 +82,12 @@ func Run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o Options) error {
 		return err
 	}
 	defer g.close()
+	if o.Tree != nil {
+		o.Tree.group.Store(g)
+		defer o.Tree.group.Store(nil)
+	}
 	o.Started(g.cmd.Process.Pid)
+
 	exited := make(chan error, 1)
 	go func() { exited <- g.wait() }() // ends with the process, which is killed below
 	select {

@@ -57,6 +57,9 @@ func startGroup(cmd *exec.Cmd, o Options) (*group, error) {
 	return g, nil
 }
 
+// notStarted begins the supervisor's report about a program that it could not start.
+const notStarted = "\t"
+
 // wait returns how the program itself ended.
 func (g *group) wait() error {
 	line, err := bufio.NewReader(io.LimitReader(g.report, 8<<10)).ReadString('\n')
@@ -65,6 +68,8 @@ func (g *group) wait() error {
 		return errors.New("its supervisor process was killed")
 	case line == "\n":
 		return nil
+	case strings.HasPrefix(line, notStarted):
+		return StartError{errors.New(strings.TrimSpace(line))}
 	}
 	return errors.New(strings.TrimSpace(line))
 }
@@ -162,7 +167,7 @@ func readOrders(orders chan<- order) {
 //
 //	standard input   a deadline first, and then further deadlines, or signals to send to all; end of file, also if the agent dies: kill all
 //	standard output  is passed to the program, for both of its streams
-//	standard error   one line when the program has ended: its error, or nothing
+//	standard error   one line when the program has ended: its error, or nothing; after notStarted if it never ran
 func supervise(argv []string) {
 	// Catch and drop these signals instead of using signal.Ignore, because the program would inherit an ignored signal.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGPIPE)
@@ -172,13 +177,13 @@ func supervise(argv []string) {
 	go readOrders(orders)
 	left := (<-orders).deadline - monotonic()
 	if left <= 0 {
-		fmt.Fprintln(os.Stderr, "its deadline passed before it could start")
+		fmt.Fprintln(os.Stderr, notStarted+"its deadline passed before it could start")
 		return
 	}
 	deadline := time.NewTimer(left)
 	program, err := startProgram(argv)
 	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
+		fmt.Fprintln(os.Stderr, notStarted+err.Error())
 		return
 	}
 	var again <-chan time.Time // when to kill again: a process may have forked just before it was killed

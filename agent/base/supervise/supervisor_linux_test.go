@@ -2,10 +2,14 @@ package supervise
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os/exec"
+	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -63,5 +67,35 @@ func TestVariablesOfAConfinedProgramAffectNothingBeforeIt(t *testing.T) {
 	}
 	if arguments == "" || strings.Contains(arguments, "PASSWORD") {
 		t.Errorf("the supervisor's arguments are %q, want them without the variables", arguments)
+	}
+}
+
+// onOutput calls a function for each write.
+type onOutput func()
+
+func (f onOutput) Write(b []byte) (int, error) {
+	f()
+	return len(b), nil
+}
+
+func TestTreeListsTheOpenFilesOfDescendantsWhileTheProgramRuns(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	testkit.OK(t, err)
+	ledger := filepath.Join(dir, "ledger")
+
+	var tree Tree
+	var open []string
+	started := make(chan struct{})
+	ctx, stop := context.WithCancel(t.Context())
+	look := onOutput(sync.OnceFunc(func() {
+		<-started
+		open = tree.OpenFiles()
+		stop()
+	}))
+
+	cmd := exec.Command("/bin/sh", "-c", `(exec 3>>"$0"; echo open; sleep 60) & wait`, ledger)
+	_ = Run(ctx, cmd, look, Options{Grace: time.Minute, Tree: &tree, Started: func(int) { close(started) }}) // It is canceled.
+	if !slices.Contains(open, ledger) || tree.OpenFiles() != nil {
+		t.Errorf("the open files were %q, and are %q afterward; want %s only during the run", open, tree.OpenFiles(), ledger)
 	}
 }

@@ -1,12 +1,14 @@
 package folder
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"net/url"
 	"path"
 	"runtime"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 
 	"golang.org/x/text/unicode/norm"
 
@@ -36,8 +38,51 @@ func EscapeIn(dir, name string) string {
 	return dir + "/" + Escape(name)
 }
 
+// maxName is the length of the longest name in a library, in bytes.
+const maxName = 255
+
 // Escape returns a name that is valid on all systems unless it is too long, and differs from all other results in more than case.
 func Escape(name string) string {
+	// A side file must keep the name of its database.
+	if database := DatabaseOf(name); IsLong(database) {
+		return escapeLong(database) + name[len(database):]
+	}
+	return escapeCase(name)
+}
+
+// IsLong reports whether Escape gives a name the form that needs fsm.LevelLongNames.
+func IsLong(name string) bool {
+	mayBeLong := len(escapedPrefix)+3*len(name) > maxName // Every scan asks this about every name.
+	return mayBeLong && len(escapeCase(DatabaseOf(name))) > maxName
+}
+
+// escapeLong escapes only what a name cannot contain, because a letter of most alphabets would take six bytes. A hash at the beginning
+// keeps names apart that differ only in case.
+func escapeLong(name string) string {
+	sum := sha256.Sum256([]byte(name))
+	out := fmt.Appendf(nil, "%s%x~", escapedPrefix, sum[:4])
+	for i := 0; i < len(name); {
+		r, size := utf8.DecodeRuneInString(name[i:])
+		char := name[i : i+size]
+		i += size
+
+		// Windows allows no dot or space at the end, and a combining character would join the one before it.
+		isAllowed := fsm.CheckPath("a"+char+"a") == nil && !strings.ContainsRune("%~", r)
+		mayStandHere := i < len(name) || !strings.ContainsRune(". ", r)
+		isComposed := norm.NFC.IsNormalString(char) && norm.NFC.PropertiesString(char).BoundaryBefore()
+		if isAllowed && mayStandHere && isComposed {
+			out = append(out, char...)
+			continue
+		}
+		for _, b := range []byte(char) {
+			out = fmt.Appendf(out, "%%%02X", b)
+		}
+	}
+	return string(out)
+}
+
+// escapeCase escapes all letters that have a case, except a to z.
+func escapeCase(name string) string {
 	out, composed := []byte(escapedPrefix), norm.NFC.IsNormalString(name)
 	for i, r := range name {
 		switch size := len(string(r)); {
@@ -59,6 +104,10 @@ func Escape(name string) string {
 // unescape reverses Escape. It returns any other name unchanged.
 func unescape(name string) string {
 	rest, ok := strings.CutPrefix(name, escapedPrefix)
+	if _, long, hasHash := strings.Cut(rest, "~"); hasHash {
+		rest = long
+	}
+
 	original, err := url.PathUnescape(rest)
 	if !ok || err != nil || original == "" || original == "." || original == ".." || strings.ContainsAny(original, "/\x00") ||
 		Escape(original) != name {

@@ -7,12 +7,13 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 )
 
 // Undoing a run deletes nothing, because a file that the run wrote may be the only copy of what it has fetched. Files that are certainly
 // the run's go below undone, where they expire. A task may fail every minute, so they also have a limit of space. The others are set
-// aside, where a warning reports them, and do not expire.
+// aside, and do not expire. A warning reports both.
 
 const (
 	keepUndoneFor = 7 * 24 * time.Hour
@@ -38,6 +39,36 @@ func (f *Folder) Place(dir string) string {
 		return ""
 	}
 	return filepath.Join(f.Dir(), dir)
+}
+
+// Undone describes the latest of the runs whose output was taken back, and has not expired.
+type Undone struct {
+	Runs  int       // how many there are
+	Dir   string    // relative to the folder
+	File  string    // the library's path of one of its files, or "" if they have all been deleted
+	Until time.Time // when the directory expires
+}
+
+// Undone returns what the folder keeps of failed runs, as far as it can be listed.
+func (f *Folder) Undone() (last Undone) {
+	dirs, _ := fs.ReadDir(f.root.FS(), undone)
+	for _, dir := range dirs {
+		if at, ok := timeOfAside(dir.Name()); ok {
+			last = Undone{Runs: last.Runs + 1, Dir: undone + "/" + dir.Name(), Until: at.Add(keepUndoneFor)}
+		}
+	}
+	if last.Runs == 0 {
+		return last
+	}
+
+	_ = fs.WalkDir(f.root.FS(), last.Dir, func(name string, d fs.DirEntry, err error) error { // It returns no error.
+		if err != nil || d.IsDir() {
+			return nil //nolint:nilerr // Another directory may have a file.
+		}
+		last.File = strings.TrimPrefix(name, last.Dir+"/")
+		return fs.SkipAll
+	})
+	return last
 }
 
 // undoneFile is a file that counts toward the limit of space.

@@ -99,10 +99,11 @@ const stopGrace = 5 * time.Second
 // Windows they are killed immediately. On Linux and Windows this covers every descendant, and they are also killed if the agent
 // dies. On other systems it covers the program's process group.
 //
-// The caller may set Grace, Deadline and Abandoned in o.
+// The caller may set Grace, Deadline, Tree and Abandoned in o.
 func Exec(ctx context.Context, p Program, env map[string]string, out io.Writer, o supervise.Options) error {
+	started := false
 	fail := func(err error, permanent bool) error {
-		return &Error{Message: "program " + p.Name + ": " + err.Error(), Permanent: permanent, Err: err}
+		return &Error{Message: "program " + p.Name + ": " + err.Error(), Permanent: permanent, Unsent: !started, Err: err}
 	}
 	if ctx.Err() != nil {
 		return fail(context.Cause(ctx), false)
@@ -116,13 +117,14 @@ func Exec(ctx context.Context, p Program, env map[string]string, out io.Writer, 
 		return fail(fmt.Errorf("create its environment: %w", err), false)
 	}
 	cmd.Dir, cmd.Env = workDir(), environment(system, env)
-	started := false
 	o.Grace = cmp.Or(o.Grace, stopGrace)
 	o.Linger, o.Started = o.Grace, func(int) { started = true }
 	err = supervise.Run(ctx, cmd, out, o)
 	if err == nil {
 		return nil
 	}
+
+	started = started && !errors.As(err, new(supervise.StartError))
 	if !started {
 		err = withQuoteHint(err, p.Argv)
 	}

@@ -47,7 +47,11 @@ func TestExecReportsOutputAndExitStatus(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var out bytes.Buffer
-			checkError(t, Exec(t.Context(), tt.program, nil, &out, supervise.Options{}), tt.want, tt.permanent)
+			err := Exec(t.Context(), tt.program, nil, &out, supervise.Options{})
+			checkError(t, err, tt.want, tt.permanent)
+			if got, want := outcomeOf(err).Unsent, tt.name == "before it begins" || tt.permanent; got != want {
+				t.Errorf("the program counts as never started: %t, want %t", got, want)
+			}
 			if out.String() != tt.out {
 				t.Errorf("printed %q, want %q", &out, tt.out)
 			}

@@ -312,7 +312,7 @@ func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) sc
 	}
 	var killed []supervise.Process
 	abandoned := func(all []supervise.Process) { killed = all }
-	o := outcomeOf(Exec(ctx, programs[i], env, out, supervise.Options{Deadline: j.Lease, Abandoned: abandoned}))
+	o := outcomeOf(Exec(ctx, programs[i], env, out, supervise.Options{Deadline: j.Lease, Tree: j.Processes, Abandoned: abandoned}))
 	if len(killed) == 0 {
 		return o
 	}
@@ -385,7 +385,7 @@ func (r *Runner) Output(fence uint64, from int64) (api.OutputPage, error) {
 type Error struct {
 	Message   string // human-readable, one line
 	Permanent bool   // a retry cannot succeed on any node
-	Unsent    bool   // the call certainly never reached its server
+	Unsent    bool   // the call certainly never reached its server, or the program never started
 	Err       error  // the cause; nil if a response status or exit code explains the failure
 }
 

@@ -276,28 +276,18 @@ func TestImportAcceptsDirectWritesAndNamesTheRuleForAProgramsName(t *testing.T) 
 	}
 }
 
-func TestNewerFieldsAskForAnUpgradeBelowTheirLevel(t *testing.T) {
-	for level, spec := range map[uint32]api.TaskSpec{
-		fsm.LevelRetries: {RetryDelay: api.Duration(time.Minute)},
-	} {
-		if _, err := taskspec.ForLevel(spec, level-1); err == nil || !strings.Contains(err.Error(), "upgrade") {
-			t.Errorf("ForLevel below level %d = %v, want advice to upgrade", level, err)
-		}
-		_, err := taskspec.ForLevel(spec, level)
-		testkit.OK(t, err)
-	}
-}
-
-func TestPostAndPatchGetOneAttemptByDefaultFromTheirLevel(t *testing.T) {
+func TestWorkThatMustNotBeRepeatedGetsOneAttemptByDefault(t *testing.T) {
 	for task, want := range map[string][2]int{
-		"{http: {url: u, method: POST}}":              {3, 1},
-		"{http: {url: u, method: PATCH}}":             {3, 1},
+		"{http: {url: u, method: POST}}":              {1, 1},
+		"{http: {url: u, method: PATCH}}":             {1, 1},
+		"{program: p}":                                {3, 1},
+		"{program: p, attempts: 3}":                   {3, 3},
 		"{http: {url: u, method: POST}, attempts: 3}": {3, 3},
 		"{http: {url: u, method: PUT}}":               {3, 3},
 		"{http: {url: u}}":                            {3, 3},
 		"{document: d}":                               {3, 3},
 	} {
-		for i, level := range []uint32{fsm.LevelRetries - 1, fsm.LevelRetries} {
+		for i, level := range []uint32{fsm.LevelRunOnce - 1, fsm.LevelRunOnce} {
 			f, err := taskspec.ParseFile([]byte("tasks: {t: "+task+"}"), level)
 			testkit.OK(t, err)
 			if got := f.Tasks["t"].Attempts; got != want[i] {
@@ -316,6 +306,16 @@ func TestEditToPostKeepsOnlyAttemptsThatWereChosen(t *testing.T) {
 		spec.HTTP.Method = "POST"
 		if got := taskspec.WithDefaults(spec).Attempts; got != c.want {
 			t.Errorf("a %s with %d attempts has %d as a POST, want %d", c.method, c.stored, got, c.want)
+		}
+	}
+}
+
+func TestEditKeepsAProgramsThreeAttemptsButNotThoseOfAReloadThatBecomesOne(t *testing.T) {
+	for want, stored := range map[int]api.TaskSpec{3: {Program: "p", Attempts: 3}, 1: {Document: "d", Attempts: 3}} {
+		spec := taskspec.ForEdit(stored)
+		spec.Document, spec.Program = "", "q"
+		if got := taskspec.WithDefaults(spec).Attempts; got != want {
+			t.Errorf("%+v has %d attempts after the edit, want %d", stored, got, want)
 		}
 	}
 }

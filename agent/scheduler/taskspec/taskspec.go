@@ -43,36 +43,32 @@ func Writes(patterns []string) []string {
 	return slices.Compact(out)
 }
 
-// ForLevel returns a spec with the attempts that it gets in a cluster at a feature level. It returns an error if the spec needs a
-// higher level, because the state's own rejection would not name the field.
+// ForLevel returns a spec with the attempts that it gets in a cluster at a feature level.
 func ForLevel(t api.TaskSpec, level uint32) (api.TaskSpec, error) {
-	if level < fsm.LevelRetries && t.RetryDelay != 0 {
-		return t, fmt.Errorf("a retry delay needs feature level %d, and the cluster is at level %d: upgrade all nodes first",
-			fsm.LevelRetries, level)
+	// Until the upgrade is complete, an agent of 0.11.0 would spend a program's only attempt on a run that could not begin.
+	isEarly := t.Program != "" && level < fsm.LevelRunOnce
+	if runsOnce(t) && !isEarly {
+		t.Attempts = cmp.Or(t.Attempts, 1)
 	}
 
-	t.Attempts = attemptsAt(t, level)
+	t.Attempts = cmp.Or(t.Attempts, defaultAttempts)
 	return t, nil
 }
 
-// attemptsAt returns a task's attempts, or their default at a feature level. Below fsm.LevelRetries, a single attempt would be spent
-// on a refused connection.
-func attemptsAt(t api.TaskSpec, level uint32) int {
-	if sendsOnce(t) && level >= fsm.LevelRetries {
-		return cmp.Or(t.Attempts, 1)
-	}
-	return cmp.Or(t.Attempts, defaultAttempts)
+// RunsOnce reports whether work that has begun is not repeated by default, because a second attempt would do it again. That holds for
+// programs, and for calls with the method POST or PATCH.
+func RunsOnce(action fsm.Action, method string) bool {
+	return action == fsm.ActionExec || method == http.MethodPost || method == http.MethodPatch
 }
 
-// IsSentOnce reports whether a call with this method is sent only once by default, because its server would do the work again.
-func IsSentOnce(method string) bool { return method == http.MethodPost || method == http.MethodPatch }
+func runsOnce(t api.TaskSpec) bool {
+	return t.Program != "" || t.HTTP != nil && RunsOnce(fsm.ActionHTTP, t.HTTP.Method)
+}
 
-func sendsOnce(t api.TaskSpec) bool { return t.HTTP != nil && IsSentOnce(t.HTTP.Method) }
-
-// ForEdit returns a stored task without its attempts if they are the default at every feature level. An edit that makes it a POST then
-// does not keep attempts that no one has asked for.
+// ForEdit returns a stored task without its attempts if they are the default of work that may be repeated. An edit that makes it a
+// program or a POST then does not keep attempts that no one has asked for.
 func ForEdit(t api.TaskSpec) api.TaskSpec {
-	if t.Attempts == defaultAttempts && !sendsOnce(t) {
+	if t.Attempts == defaultAttempts && !runsOnce(t) {
 		t.Attempts = 0
 	}
 	return t
@@ -95,7 +91,7 @@ func WithDefaults(t api.TaskSpec) api.TaskSpec {
 			t.NotWhile[i] = w.String()
 		}
 	}
-	t.Attempts = attemptsAt(t, fsm.FeatureLevel)
+	t, _ = ForLevel(t, fsm.FeatureLevel)
 	if t.Timeout == 0 {
 		t.Timeout = api.Duration(defaultTimeout)
 	}

@@ -411,7 +411,9 @@ func copyFiles(c *command.Call, move bool) error {
 	if !from.folder && to.path == "" {
 		to.into = true
 	}
-	to = to.destination(path.Base(from.path))
+	if to.into {
+		to = location{library: to.library, path: movedTo(to.path, from.path, path.Base(from.path))}
+	}
 	existing, err := findCurrent(c, location{library: to.library, path: to.path})
 	if err != nil {
 		return err
@@ -423,7 +425,7 @@ func copyFiles(c *command.Call, move bool) error {
 	for _, f := range from.files {
 		target := to.path
 		if from.folder {
-			target = path.Join(to.path, from.relative(f))
+			target = movedTo(to.path, f.Path, from.relative(f))
 		}
 		source := f.Path
 		if from.revision {

@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"path"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -30,16 +32,32 @@ func (p location) destination(name string) location {
 	if !p.into {
 		return p
 	}
-	return location{library: p.library, path: path.Join(p.path, name)}
+	return location{library: p.library, path: pathIn(p.library, p.path, name)}
+}
+
+// pathIn returns the path that a local file's name gets in a directory of a library.
+func pathIn(lib, dir, name string) string {
+	return cmp.Or(library.Escaped(lib, dir, name), path.Join(dir, norm.NFC.String(name)))
+}
+
+// movedTo returns the path that rel, which is the end of the library's path source, gets below dir. An escaped name has a form of its own at
+// the top level.
+func movedTo(dir, source, rel string) string {
+	_, rest, _ := strings.Cut(rel, "/")
+	original := strings.Split(folder.Original(source), "/")[strings.Count(source, "/")-strings.Count(rel, "/")]
+	if folder.Original(source) == source || folder.IsPortable(original) {
+		return path.Join(dir, rel)
+	}
+	return path.Join(folder.EscapeIn(path.Clean(dir), original), rest)
 }
 
 func parseLocation(text string) (location, error) {
 	text = norm.NFC.String(text)
-	library, rest, slash := strings.Cut(text, "/")
-	if library == "" {
+	name, rest, slash := strings.Cut(text, "/")
+	if name == "" {
 		return location{}, command.Usage("write it like documents/sales.qvw", "%q does not begin with the name of a library", text)
 	}
-	p := location{library: library, path: strings.TrimSuffix(rest, "/")}
+	p := location{library: name, path: library.PathOf(name, strings.TrimSuffix(rest, "/"))}
 	p.into = slash && (rest == "" || strings.HasSuffix(rest, "/"))
 	if p.path != "" {
 		if err := fsm.CheckPath(p.path); err != nil {

@@ -85,7 +85,7 @@ func filePut(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	to = to.destination(norm.NFC.String(filepath.Base(whole)))
+	to = to.destination(filepath.Base(whole))
 	existing, err := findCurrent(c, location{library: to.library, path: to.path})
 	if err != nil {
 		return err
@@ -190,6 +190,7 @@ func putStream(c *command.Call, from io.Reader, to location, why string) error {
 
 // planDir lists the files of a local directory, and says which it has skipped.
 func planDir(c *command.Call, source string, existing selection, l api.Library, isApp bool) (none uploadPlan, _ *walker, _ error) {
+	l.Name = existing.library // A token that is limited to certain files could not read l.
 	w := walker{
 		source: source, folder: existing.path, library: l, spelled: spellings{}, left: map[string]bool{},
 		seen: map[string]string{}, ignoredCounts: map[string]int{}, excluder: glob.NewExcluder(os.DirFS(source)),

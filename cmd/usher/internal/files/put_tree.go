@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/text/unicode/norm"
-
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
@@ -16,8 +14,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// pathOf returns the library's path for one below the source. It escapes the names that usher file get has restored: those that the
-// destination has in escaped form, and invalid ones among an app's data.
+// pathOf returns the library's path for one below the source. It escapes invalid names, and those that usher file get has restored,
+// which the destination has in escaped form.
 func (w *walker) pathOf(rel string) string {
 	out := w.folder
 	if rel == "." {
@@ -25,11 +23,10 @@ func (w *walker) pathOf(rel string) string {
 	}
 	for name := range strings.SplitSeq(rel, "/") {
 		escaped := folder.EscapeIn(path.Clean(out), name)
-		isAppData := w.library.Name == api.AppDataLibrary && out != ""
-		if w.spelled[fsm.FoldPath(escaped)] != "" || isAppData && fsm.CheckPath("app/"+name) != nil {
+		if w.spelled[fsm.FoldPath(escaped)] != "" {
 			out = escaped
 		} else {
-			out = path.Join(out, norm.NFC.String(name))
+			out = pathIn(w.library.Name, out, name)
 		}
 	}
 	return out

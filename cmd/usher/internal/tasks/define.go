@@ -53,7 +53,7 @@ func taskFlags() []cli.Flag {
 			"document, or on every node for URLs and programs (default one)"),
 		command.InRange(command.IntFlag("priority", "lower numbers run first when tasks wait for a node, 1 to 1000 (default 100)"), 1, 1000),
 		command.InRange(command.IntFlag("attempts",
-			"maximum number of attempts per run, 1 to 100 (default 3, or 1 for POST and PATCH)"), 1, 100),
+			"maximum number of attempts per run, 1 to 100 (default 3, or 1 for programs, POST and PATCH)"), 1, 100),
 		command.DurationFlag("retry-delay", "pause between attempts, 1s to 24h; with 0, it starts at 2s and doubles (default 0)"),
 		command.DurationInRange(command.DurationFlag("attempt-timeout",
 			"time limit for one attempt, at most 168h, or 24h for a reload (default 1h)"), 7*24*time.Hour),

@@ -307,6 +307,19 @@ func groupText(g *api.DirectGroup) string {
 	return node + ", with " + output.Plural(g.Others, "other direct task")
 }
 
+// successesText lists the successes that a task's all-of triggers hold.
+func successesText(c *command.Call, all []api.Success) string {
+	var out []string
+	for _, s := range all {
+		text := s.Task + " " + c.RelativeTime(s.At)
+		if s.ByHand {
+			text += " (by hand)"
+		}
+		out = append(out, text)
+	}
+	return strings.Join(out, ", ")
+}
+
 // taskPrint prints a task, followed by at most due upcoming run times.
 func taskPrint(c *command.Call, t api.Task, due int) error {
 	return c.PrintState(t, t.Meta, func(o *output.Printer) {
@@ -331,6 +344,8 @@ func taskPrint(c *command.Call, t api.Task, due int) error {
 			"next", nextText(c.Program, t),
 			"reason", t.Reason,
 			"waits", t.Waits,
+			"successes", successesText(c, t.Successes),
+			"follows", strings.Join(t.Follows, ", "),
 			"last", last,
 			"last runs", runBars(t.Runs),
 			"usually", runTime(t.Usual),

@@ -268,7 +268,7 @@ func testInvalidFileChangesAreRejected(t *testing.T) {
 		want   string
 	}{
 		{"out of the folder", api.FileChange{Path: "../passwd", Content: some}, "leads out of its folder"},
-		{"not on Windows", api.FileChange{Path: "aux.csv", Content: some}, "Windows reserves that name for a device"},
+		{"not on Windows", api.FileChange{Path: `a\b.csv`, Content: some}, "Windows allows none of"},
 		{"nothing said", api.FileChange{Path: "a.csv"}, "specify exactly one of content, from and delete"},
 		{"two things said", api.FileChange{Path: "a.csv", Content: some, Delete: true}, "specify exactly one of content, from and delete"},
 		{"ignored", api.FileChange{Path: "a.tmp", Content: some}, "ignores the file a.tmp"},

@@ -419,10 +419,7 @@ func taskOrder(entries []yamlfile.Pair) []string {
 }
 
 func putTask(p *planner, name string, in taskEntry) error {
-	spec, err := taskspec.ForLevel(in.TaskSpec, p.before.FeatureLevel())
-	if err != nil {
-		return err
-	}
+	spec := taskspec.ForLevel(in.TaskSpec, p.before.FeatureLevel())
 	row, err := taskspec.Row(name, spec)
 	if err != nil {
 		return err

@@ -87,11 +87,7 @@ func ParseFile(text []byte, level uint32) (File, error) {
 		if spec.Document == "" && spec.HTTP == nil && spec.Program == "" {
 			return f, fmt.Errorf("line %d: task %.64s does nothing: it needs a document, http or a program", t.Line, t.Key)
 		}
-		spec, err := ForLevel(spec, level)
-		if err != nil {
-			return f, fmt.Errorf("line %d: task %.64s: %w", t.Line, t.Key, err)
-		}
-		f.Tasks[t.Key] = WithDefaults(spec)
+		f.Tasks[t.Key] = WithDefaults(ForLevel(spec, level))
 	}
 	return f, nil
 }

@@ -44,7 +44,7 @@ func Writes(patterns []string) []string {
 }
 
 // ForLevel returns a spec with the attempts that it gets in a cluster at a feature level.
-func ForLevel(t api.TaskSpec, level uint32) (api.TaskSpec, error) {
+func ForLevel(t api.TaskSpec, level uint32) api.TaskSpec {
 	// Until the upgrade is complete, an agent of 0.11.0 would spend a program's only attempt on a run that could not begin.
 	isEarly := t.Program != "" && level < fsm.LevelRunOnce
 	if runsOnce(t) && !isEarly {
@@ -52,7 +52,7 @@ func ForLevel(t api.TaskSpec, level uint32) (api.TaskSpec, error) {
 	}
 
 	t.Attempts = cmp.Or(t.Attempts, defaultAttempts)
-	return t, nil
+	return t
 }
 
 // RunsOnce reports whether work that has begun is not repeated by default, because a second attempt would do it again. That holds for
@@ -91,7 +91,7 @@ func WithDefaults(t api.TaskSpec) api.TaskSpec {
 			t.NotWhile[i] = w.String()
 		}
 	}
-	t, _ = ForLevel(t, fsm.FeatureLevel)
+	t = ForLevel(t, fsm.FeatureLevel)
 	if t.Timeout == 0 {
 		t.Timeout = api.Duration(defaultTimeout)
 	}

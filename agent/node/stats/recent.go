@@ -20,7 +20,7 @@ const (
 	markEvery  = 10 * time.Second // how much longer than recentFor a request may count
 	maxOrigins = 256              // for each mark; further failures count only in the totals
 
-	// stuckAfter is how long an engine must have served nothing before its slowness is no longer put down to one page.
+	// stuckAfter is how long an engine must have had failures, and served nothing, before its slowness is no longer put down to one page.
 	stuckAfter = time.Minute
 )
 
@@ -36,7 +36,7 @@ type Recent struct {
 	origins map[origin]int // of the failures since the last mark
 
 	served   uint64    // the requests without a failure, at the last Tick
-	servedAt time.Time // when that last rose, or of the first Tick
+	wellAt   time.Time // when that last rose, or the period had no failure
 	isStuck  bool
 }
 
@@ -86,10 +86,13 @@ func (r *Recent) Tick(now time.Time) {
 	defer r.mu.Unlock()
 
 	is := r.total()
-	if served := is.Answers.Total() - is.Failures; served != r.served || r.servedAt.IsZero() {
-		r.served, r.servedAt = served, now
+	served := is.Answers.Total() - is.Failures
+
+	// An engine that serves nothing because no one asks is not stuck.
+	if served != r.served || is.Failures == r.before.Failures {
+		r.served, r.wellAt = served, now
 	}
-	r.isStuck = now.Sub(r.servedAt) >= stuckAfter
+	r.isStuck = now.Sub(r.wellAt) >= stuckAfter
 
 	if n := len(r.marks); n == 0 || now.Sub(r.marks[n-1].at) >= markEvery {
 		is.Slowest = time.Duration(r.slowest.Swap(0))

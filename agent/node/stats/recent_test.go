@@ -54,6 +54,25 @@ func TestSlowReportIsLeftOutUnlessTheEngineServesNothing(t *testing.T) {
 	expect("five minutes later", 0)
 }
 
+func TestSlowReportIsLeftOutAfterAQuietHour(t *testing.T) {
+	var r Recent
+	now := time.Now()
+	r.Record(time.Millisecond)
+	for range 3600 {
+		now = now.Add(time.Second)
+		r.Tick(now)
+	}
+
+	for client := range uint16(9) {
+		r.RecordFailure(LongWait, client, 1)
+		now = now.Add(5 * time.Second)
+		r.Tick(now)
+	}
+	if got := r.Outcomes(); got.Failures != 0 {
+		t.Errorf("the outcomes are %+v, want no failures", got)
+	}
+}
+
 func TestRecordingAllocatesNothingForAKnownClient(t *testing.T) {
 	var r Recent
 	if n := testing.AllocsPerRun(100, func() { r.Record(time.Second); r.RecordFailure(time.Second, 1, 2) }); n > 0 {

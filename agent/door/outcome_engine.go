@@ -26,55 +26,39 @@ type attempt struct {
 	isLastTry   bool             // see session.Claim.IsLastTry
 }
 
-// verdict is what an attempt adds to the figures of its engine.
-type verdict uint8
-
-const (
-	uncounted verdict = iota
-	served
-	failed
-)
-
 // recordAttempt adds an attempt to the figures of its engine, which feed only reports. It does not allocate, except for a failure of an
 // anonymous IPv6 client.
 func recordAttempt(e *session.LocalEngine, r *request, a *attempt) {
-	switch a.judge(r) {
-	case uncounted:
-	case served:
-		e.Recent.Record(a.took)
-	case failed:
+	switch {
+	case a.hasFailed(r):
 		e.Recent.RecordFailure(a.took, r.clientHash(), crc32.ChecksumIEEE(r.Path))
+	case a.status != 0: // Any other attempt without a response is not counted.
+		e.Recent.Record(a.took)
 	}
 }
 
-// judge counts a request at most once, however many attempts it makes on an engine that closes its connections.
-func (a *attempt) judge(r *request) verdict {
+// hasFailed holds for at most one attempt of a request, however many it makes on an engine that closes its connections.
+func (a *attempt) hasFailed(r *request) bool {
 	f := a.failure
 	switch {
-	case a.isCut, a.status >= http.StatusInternalServerError && !a.isStarting:
-		return failed
 	case a.status != 0:
-		return served
-	case a.isAbandoned && r.waitedInVain(a.took):
-		return failed
+		return a.isCut || a.status >= http.StatusInternalServerError && !a.isStarting
+	case a.isAbandoned:
+		return r.waitedInVain(a.took)
 
-	// The client or an operator has ended the request.
-	case a.isAbandoned, f == nil, errors.Is(f.Err, upstream.ErrEnded):
-		return uncounted
+	// The client's body was at fault, or an operator has ended the request.
+	case f == nil, errors.Is(f.Err, upstream.ErrEnded):
+		return false
 
 	// The first attempt was not counted. If the engine died on it, this one is merely refused.
 	case a.isLastTry:
-		return failed
-
-	// A refusal says nothing new: the engine is already listed as dead, unhealthy, full or draining.
-	case !f.Sent:
-		return uncounted
-
-	// The entry door repeats the request on a new connection, and that attempt decides.
-	case f.Stale && r.isReplayable(), f.Unread && !r.hasBody():
-		return uncounted
+		return true
 	}
-	return failed
+
+	// A refusal says nothing new: the engine is already listed as dead, unhealthy, full or draining. If the entry door repeats the
+	// request on a new connection, that attempt decides.
+	isRepeated := f.Stale && r.isReplayable() || f.Unread && !r.hasBody()
+	return f.Sent && !isRepeated
 }
 
 // waitedInVain reports whether a request has failed if its client leaves after this time without a response. Polls and streams wait by

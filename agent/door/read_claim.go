@@ -267,5 +267,6 @@ func readSeat(get func(string) string) *session.NoSeat {
 	if err != nil || text == "" || len(text) > maxSeatText {
 		return nil
 	}
-	return &session.NoSeat{Text: text, Free: millis(get(fieldSeatFree)), Away: get(fieldSeatAway) != "", Cause: fsm.SeatCause(get(fieldSeatCause))}
+	cause := fsm.SeatCause(get(fieldSeatCause))
+	return &session.NoSeat{Text: text, Free: millis(get(fieldSeatFree)), Away: get(fieldSeatAway) != "", Cause: cause}
 }

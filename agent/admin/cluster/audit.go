@@ -24,7 +24,8 @@ import (
 func (h *handlers) auditRoutes() []rest.Route {
 	filters := func(r *rest.Route) {
 		rest.WithQuery("action", "only this action, such as setting.set")(r)
-		rest.WithQuery("variants", "if true, action also matches those that do the same in another way, such as token.issue for token.create")(r)
+		rest.WithQuery("variants",
+			"if true, action also matches those that do the same in another way, such as token.issue for token.create")(r)
 		rest.WithQuery("search", "only rows whose target, name, details or changes contain all of these words, ignoring case")(r)
 		rest.WithQuery("actor", "only this actor, such as token:ID, or the name of a token or user")(r)
 		rest.WithQuery("target", "only changes to this key, name or ID")(r)

@@ -51,7 +51,8 @@ func hasWords(v fsm.View, a *fsm.Audit, words []string) bool {
 	text := strings.ToLower(strings.Join(parts, "\n"))
 
 	return !slices.ContainsFunc(words, func(word string) bool {
-		isFullID := strings.HasPrefix(a.Action, "session.") && a.Target != "" && strings.HasPrefix(word, a.Target) // Rows have the short ID.
+		// Rows have the short ID of a session.
+		isFullID := strings.HasPrefix(a.Action, "session.") && a.Target != "" && strings.HasPrefix(word, a.Target)
 		return !isFullID && !strings.Contains(text, word)
 	})
 }

@@ -19,7 +19,8 @@ func (h *handlers) nodeRoutes() []rest.Route {
 	return []rest.Route{
 		rest.FindRoute("/v1/nodes", fsm.RoleViewer, "List the nodes", h.listNodes, rest.WithScope, rest.WithFallback, rest.WithStatus,
 			rest.WithFind("name", "status", "state", "role", "sessions", "cpu", "memory"),
-			rest.WithQuery("status", "only nodes that are alive, suspect, failed, stopped (which is left) or unknown; separate several by commas"),
+			rest.WithQuery("status",
+				"only nodes that are alive, suspect, failed, stopped (which is left) or unknown; separate several by commas"),
 			rest.WithQuery("role", "only nodes with the role central, voter, non-voter or edge; the central node is a voter too"),
 			rest.WithQuery("tag", "only nodes that have all of these tags, separated by commas"),
 			rest.WithQuery("day", "include the peak number of sessions for every ten minutes of the last 24 hours")),

@@ -53,7 +53,7 @@ func home(v *request) (*pageModel, error) {
 	for _, w := range v.Alarms[:min(len(v.Alarms), homeAlarms)] {
 		p.Todo = append(p.Todo, v.alarm(w))
 	}
-	for _, load := range []func() error{p.loadApplications, p.loadFailing, p.loadNodes, p.loadTasks, p.loadChanges, p.loadLicense} {
+	for _, load := range []func() error{p.loadFailing, p.loadApplications, p.loadNodes, p.loadTasks, p.loadChanges, p.loadLicense} {
 		if err := load(); err != nil {
 			return nil, err
 		}
@@ -149,8 +149,9 @@ func (v *request) healthSummary() string {
 func (p *homePage) loadApplications() error {
 	all, err := p.api.ApplicationStatus(p.ctx())
 	used := slices.DeleteFunc(all.Items, func(a api.ApplicationStatus) bool { return a.Name == fsm.DefaultApplication && a.Engines == 0 })
-	if len(used) > homeApplications { // the list is cut, so those with unhealthy engines come first
-		slices.SortStableFunc(used, func(a, b api.ApplicationStatus) int { return (b.Engines - b.Healthy) - (a.Engines - a.Healthy) })
+	if len(used) > homeApplications { // the list is cut, so those with unhealthy or failing engines come first
+		unwell := func(a api.ApplicationStatus) int { return a.Engines - a.Healthy + p.Failing[a.Name] }
+		slices.SortStableFunc(used, func(a, b api.ApplicationStatus) int { return unwell(b) - unwell(a) })
 	}
 	p.Applications = used[:min(len(used), homeApplications)]
 	return err

@@ -44,7 +44,7 @@ func (s State) cannotReach(id peer.ID) []peer.ID {
 }
 
 // awaitingVotes counts the running nodes that the central node is going to make voters. A node that has just joined counts as running.
-func (s State) awaitingVotes() (n int) {
+func (s State) awaitingVotes() int {
 	var servers []placement.Server
 	for _, node := range s.Nodes() {
 		if node.Class == peer.ClassServer {
@@ -55,12 +55,8 @@ func (s State) awaitingVotes() (n int) {
 		}
 	}
 
-	for _, id := range placement.Voters(servers) {
-		if !slices.Contains(s.Raft.Voters, id) {
-			n++
-		}
-	}
-	return n
+	hasVote := func(id peer.ID) bool { return slices.Contains(s.Raft.Voters, id) }
+	return len(slices.DeleteFunc(placement.Voters(servers), hasVote))
 }
 
 func (s State) servers() api.Servers {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -46,12 +45,6 @@ type linkFailure struct {
 	since     time.Time
 }
 
-// linkCheck is the result of one attempt to connect to a node.
-type linkCheck struct {
-	peer.Peer
-	works bool
-}
-
 // NewLinks returns the checker of a node's links. It begins with the broken ones that the last start has left in file.
 func NewLinks(nodes *Dialer, voters func() []peer.ID, file string) *Links {
 	l := &Links{nodes: nodes, voters: voters, file: file}
@@ -85,11 +78,11 @@ func (l *Links) Run(ctx context.Context) error {
 
 		// The agent may not have Raft's configuration yet, and its own shutdown fails every check.
 		voters := l.voters()
-		checks := l.check(ctx, voters)
+		working, failing := l.check(ctx, voters)
 		if len(voters) == 0 || ctx.Err() != nil {
 			continue
 		}
-		l.save(l.advance(voters, checks, time.Now()))
+		l.save(l.advance(voters, working, failing, time.Now()))
 
 		pause = linkInterval
 		if len(l.suspects)+len(l.Broken()) > 0 {
@@ -99,33 +92,29 @@ func (l *Links) Run(ctx context.Context) error {
 }
 
 // advance returns the links that are broken after a round of checks, sorted, and updates the suspects.
-func (l *Links) advance(voters []peer.ID, checks []linkCheck, now time.Time) []peer.ID {
-	broken := map[peer.ID]bool{}
-	for _, id := range l.Broken() {
-		if slices.Contains(voters, id) && slices.Contains(voters, l.nodes.Self) {
-			broken[id] = true
-		}
-	}
+func (l *Links) advance(voters, working []peer.ID, failing []peer.Peer, now time.Time) []peer.ID {
+	broken := slices.DeleteFunc(slices.Clone(l.Broken()), func(id peer.ID) bool {
+		bothVote := slices.Contains(voters, id) && slices.Contains(voters, l.nodes.Self)
+		return !bothVote || slices.Contains(working, id)
+	})
 
 	known := l.suspects
 	l.suspects = map[peer.ID]linkFailure{}
-	for _, c := range checks {
-		if c.works {
-			delete(broken, c.ID)
-			continue
+	for _, p := range failing {
+		// A node that has restarted may merely have been down at the earlier checks.
+		f, isKnown := known[p.ID]
+		if !isKnown || f.boot != p.Boot {
+			f = linkFailure{p.Boot, p.Load.Seq, now}
 		}
 
-		// A node that has restarted may merely have been down at the earlier checks.
-		f, isKnown := known[c.ID]
-		if !isKnown || f.boot != c.Boot {
-			f = linkFailure{c.Boot, c.Load.Seq, now}
-		}
-		l.suspects[c.ID] = f
-		if now.Sub(f.since) >= linkPatience && c.Load.Seq >= f.seq+linkReports {
-			broken[c.ID] = true
+		l.suspects[p.ID] = f
+		if now.Sub(f.since) >= linkPatience && p.Load.Seq >= f.seq+linkReports {
+			broken = append(broken, p.ID)
 		}
 	}
-	return slices.Sorted(maps.Keys(broken))
+
+	slices.Sort(broken)
+	return slices.Compact(broken)
 }
 
 // save publishes the broken links, and keeps them for the next start.
@@ -145,17 +134,17 @@ func (l *Links) save(broken []peer.ID) {
 }
 
 // check opens a connection to each other voter, if this node is one. It omits those that gossip knows to be down.
-func (l *Links) check(ctx context.Context, voters []peer.ID) []linkCheck {
+func (l *Links) check(ctx context.Context, voters []peer.ID) (working []peer.ID, failing []peer.Peer) {
 	if !slices.Contains(voters, l.nodes.Self) {
-		return nil
+		return nil, nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
 	defer cancel()
 
-	checks := make([]linkCheck, len(voters))
+	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for i, id := range voters {
+	for _, id := range voters {
 		p := l.nodes.Peer(id)
 		if id == l.nodes.Self || p.Status != peer.StatusAlive && p.Status != peer.StatusSuspect {
 			continue
@@ -163,13 +152,17 @@ func (l *Links) check(ctx context.Context, voters []peer.ID) []linkCheck {
 
 		wg.Go(func() {
 			conn, err := l.nodes.Port.Dial(ctx, transport.Target{ID: id, Addr: p.Addr}, transport.ProtoGossip)
-			checks[i] = linkCheck{p, err == nil}
-			if err == nil {
-				conn.Close()
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failing = append(failing, p)
+				return
 			}
+			working = append(working, id)
+			conn.Close()
 		})
 	}
 	wg.Wait()
 
-	return slices.DeleteFunc(checks, func(c linkCheck) bool { return c.ID == "" })
+	return working, failing
 }

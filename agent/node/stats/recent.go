@@ -18,9 +18,9 @@ const LongWait = 10 * time.Second
 const (
 	recentFor  = 5 * time.Minute
 	markEvery  = 10 * time.Second // how much longer than recentFor a request may count
-	maxOrigins = 256              // for each mark; further failures count only in the totals
+	maxOrigins = 8192             // further failures count only in the totals
 
-	// stuckAfter is how long an engine must have had failures, and served nothing, before its slowness is no longer put down to one page.
+	// stuckAfter is how long an engine must serve nothing after a failure before its slowness is no longer put down to one page.
 	stuckAfter = time.Minute
 )
 
@@ -33,22 +33,23 @@ type Recent struct {
 	mu      sync.Mutex
 	before  Count          // the counters when the period began
 	marks   []mark         // the counters since, oldest first
-	origins map[origin]int // of the failures since the last mark
+	expired int            // the number of marks before those
+	origins map[origin]int // of the period's failures
 
-	served   uint64    // the requests without a failure, at the last Tick
-	wellAt   time.Time // when that last rose, or the period had no failure
-	isStuck  bool
+	served  uint64    // the requests without a failure, at the last Tick
+	wellAt  time.Time // when that last rose, or the period had no failure
+	isStuck bool
 }
 
-// mark holds the counters at one time. Slowest and origins cover only the time since the previous mark.
+// mark holds the counters at one time. Slowest covers only the time since the previous mark.
 type mark struct {
 	at time.Time
 	Count
-	origins map[origin]int
 }
 
-// origin is where a failed request came from, as hashes.
+// origin is where a failed request came from, as hashes, and when.
 type origin struct {
+	mark     int // the number of marks that were made before it
 	client   uint16
 	slowPath uint32 // 0 unless a slow page may explain the failure
 }
@@ -68,7 +69,7 @@ func (r *Recent) RecordFailure(took time.Duration, client uint16, path uint32) {
 	r.Record(took)
 	r.failures.Add(1)
 
-	from := origin{client: client}
+	from := origin{mark: r.expired + len(r.marks), client: client}
 	if took >= LongWait && !r.isStuck {
 		from.slowPath = path
 	}
@@ -96,12 +97,13 @@ func (r *Recent) Tick(now time.Time) {
 
 	if n := len(r.marks); n == 0 || now.Sub(r.marks[n-1].at) >= markEvery {
 		is.Slowest = time.Duration(r.slowest.Swap(0))
-		r.marks = append(r.marks, mark{now, is, r.origins})
-		r.origins = nil
+		r.marks = append(r.marks, mark{now, is})
 	}
 	for now.Sub(r.marks[0].at) >= recentFor {
 		r.before = r.marks[0].Count
 		r.marks = slices.Delete(r.marks, 0, 1)
+		r.expired++
+		maps.DeleteFunc(r.origins, func(from origin, _ int) bool { return from.mark < r.expired })
 	}
 }
 
@@ -131,27 +133,15 @@ func (r *Recent) Outcomes() peer.Outcomes {
 	defer r.mu.Unlock()
 
 	count := r.count()
-	requests, failures := asInt(count.Answers.Total()), asInt(count.Failures)
-	if failures == 0 {
-		return peer.Outcomes{Requests: requests}
-	}
+	report, waits := slowestPath(r.origins)
 
-	all := map[origin]int{}
-	maps.Copy(all, r.origins)
-	for i := range r.marks {
-		for from, n := range r.marks[i].origins {
-			all[from] += n
-		}
-	}
-
-	report, waits := slowestPath(all)
 	byClient := map[uint16]int{}
-	for from, n := range all {
+	for from, n := range r.origins {
 		if from.slowPath == 0 || from.slowPath != report {
 			byClient[from.client] += n
 		}
 	}
-	return peer.NewOutcomes(requests-waits, failures-waits, byClient)
+	return peer.NewOutcomes(asInt(count.Answers.Total())-waits, asInt(count.Failures)-waits, byClient)
 }
 
 // slowestPath returns the path with the most long waits, and their number. Both are 0 if there are none.

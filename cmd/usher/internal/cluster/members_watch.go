@@ -99,18 +99,19 @@ func (m *membership) linkEvents(nodes []api.Node) (events []memberEvent) {
 	slices.SortFunc(all, func(a, b link) int { return slices.Compare(a[:], b[:]) })
 	for _, l := range all {
 		add := func(event, is string) {
-			events = append(events, memberEvent{Event: event, Node: l[0], Other: l[1], Text: "the link between " + l[0] + " and " + l[1] + is})
+			text := fmt.Sprintf("the link between %s and %s is %s", l[0], l[1], is)
+			events = append(events, memberEvent{Event: event, Node: l[0], Other: l[1], Text: text})
 		}
 
 		switch {
 		case !former[l]:
-			add("link_broken", " is broken")
+			add("link_broken", "broken")
 		case m.broken[l]:
 		case !isVoter[l[0]] || !isVoter[l[1]]: // No one checks this link any more.
 		case !isReporting[l[0]] || !isReporting[l[1]]: // A link is not repaired because one of its ends is down.
 			m.broken[l] = true
 		default:
-			add("link_repaired", " is repaired")
+			add("link_repaired", "repaired")
 		}
 	}
 	return events

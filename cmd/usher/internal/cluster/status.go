@@ -25,7 +25,8 @@ func statusCommand(p *command.Program) *cli.Command {
 			command.BoolFlag("check", "only give the cluster's health, as the exit code"),
 			command.DurationInRange(command.DurationFlag("wait", "like --check, but wait this long for health, and for an agent that "+
 				"is starting"), maxDrain),
-			command.BoolFlag("voters", "like --check, but require only a quorum in which all voters reach each other, and no node awaits its vote"),
+			command.BoolFlag("voters", "like --check, but require only a quorum in which all voters reach each other, "+
+				"and no node awaits its vote"),
 			command.IntFlag("nodes", "like --check, and also require at least N live nodes"),
 		},
 		Action: p.Action(command.Exactly(0), statusRun),

@@ -103,6 +103,7 @@ func providerFlags() []cli.Flag {
 			"sAMAccountName or uid; for SAML the NameID)"),
 		command.StringFlag("groups-claim", "CLAIM",
 			"claim or SAML attribute that holds the user's groups, such as realm_access.roles; '' for none (default: groups)"),
+		command.YesFlag(),
 	}
 }
 

@@ -39,7 +39,7 @@ func nodeCommand(p *command.Program) *cli.Command {
 					command.StringFlag("public-name", "NAME", `host name or address at which users reach the node's door; "" removes it`),
 					command.StringFlag("engine", "ENGINE", "set the weight of this engine relative to the node's other engines; a server without an agent "+
 						"needs no NODE"),
-					command.AbandonFilesFlag(),
+					command.AbandonFilesFlag(), command.YesFlag(),
 				},
 				Action: p.Action(command.Between(0, 1), nodeSet),
 			},

@@ -36,7 +36,8 @@ func libraryCommand(p *command.Program) *cli.Command {
 			{
 				Name: "set", Usage: "change a library; omitted flags keep their values", ArgsUsage: "NAME",
 				Description: "An empty value clears the list of tags or patterns, as in --tag ''.",
-				Flags:       append(libraryFlags(false), command.AbandonFilesFlag()), Action: p.Action(command.Exactly(1), librarySet),
+				Flags:       append(libraryFlags(false), command.AbandonFilesFlag(), command.YesFlag()),
+				Action:      p.Action(command.Exactly(1), librarySet),
 			},
 			{Name: "list", Usage: "list the libraries", Action: p.Action(command.Exactly(0), libraryList)},
 			{Name: "show", Usage: "show a library's settings and size", ArgsUsage: "NAME", Action: p.Action(command.Exactly(1), libraryShow)},

@@ -243,9 +243,6 @@ func (p *planner) explain(err error) *api.Problem {
 	if rejected, ok := errors.AsType[*fsm.Error](err); ok {
 		return rest.Invalid(p.call.ProblemOf(rejected).Detail, "")
 	}
-	if refusal, ok := errors.AsType[*safeguard.Refusal](err); ok {
-		return rest.Invalid(refusal.Text, refusal.Next)
-	}
 	if problem, ok := errors.AsType[*api.Problem](err); ok {
 		return problem
 	}

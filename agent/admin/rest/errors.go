@@ -12,7 +12,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/logs"
@@ -77,9 +76,6 @@ func (c *Call) ProblemOf(err error) *api.Problem {
 			"wait until this node has connected to the other nodes"))
 	case errors.As(err, &p):
 		return p
-	}
-	if refusal, ok := errors.AsType[*safeguard.Refusal](err); ok {
-		return refusalProblem(refusal)
 	}
 	c.s.log.Error().Err(err).Str(logs.Method, c.Request.Method).Str(logs.Path, c.Route.Pattern).Msg("admin request failed")
 	return NewProblem(http.StatusInternalServerError, api.CodeInternal, "internal error; see the agent's log for details", "")

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"errors"
 	"maps"
 	"net/http"
 	"slices"
@@ -23,11 +24,11 @@ func (c *Call) Trial(before, after fsm.View, commands ...fsm.Command) safeguard.
 	}
 }
 
-// Judge applies all rules to a change of the configuration, whether a route or a cluster file has built its commands. The error is a
-// *safeguard.Refusal if it concerns one object.
+// Judge applies all rules to a change of the configuration, whether a route or a cluster file has built its commands. If the error concerns
+// one object, it wraps the *safeguard.Refusal beside the problem.
 func (c *Call) Judge(t safeguard.Trial) (safeguard.Verdict, error) {
 	if refusal := t.Refusal(); refusal != nil {
-		return safeguard.Verdict{}, refusal
+		return safeguard.Verdict{}, errors.Join(refusalProblem(refusal), refusal)
 	}
 
 	verdict := t.Verdict()

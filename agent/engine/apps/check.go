@@ -69,12 +69,6 @@ func readSettings(folder fs.FS) ([]byte, error) {
 	return text, err
 }
 
-// DataIn is DeclaredData for the app in a folder.
-func DataIn(folder fs.FS) (keeps, says bool) {
-	text, _ := readSettings(folder) // CheckSettings reports an error.
-	return DeclaredData(text)
-}
-
 func settingsIn(folder fs.FS) (s settings, _ error) {
 	text, err := readSettings(folder)
 	if err != nil {

@@ -220,8 +220,7 @@ func userRemove(c *command.Call) error {
 		return err
 	}
 
-	err = c.Do(func(ctx context.Context) error { return c.API.RemoveUserWith(ctx, u.Name, how, api.IfMatch(u.Etag)) })
-	if err != nil {
+	if err := c.Do(func(ctx context.Context) error { return c.API.RemoveUserWith(ctx, u.Name, how, api.IfMatch(u.Etag)) }); err != nil {
 		return err
 	}
 	return c.Print(u, func(o *output.Printer) { o.Line("user %s is removed", u.Name) })
@@ -294,9 +293,7 @@ func userTokenCreate(c *command.Call) error {
 	spec := api.UserTokenSpec{
 		User: c.Arg(0), Groups: userGroups(c), Application: c.CLI.String("application"), Note: c.CLI.String("note"), TTL: api.Duration(ttl),
 	}
-	t, err := command.Request(c, func(ctx context.Context) (api.NewUserToken, error) {
-		return c.API.CreateUserToken(ctx, spec)
-	})
+	t, err := command.InvokeWith(c, c.API.CreateUserToken, spec)
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher application list shows the names")
 	}

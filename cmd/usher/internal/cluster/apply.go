@@ -152,7 +152,7 @@ func Apply(c *command.Call, in api.ClusterApply) error {
 		return err
 	}
 
-	question, consent := "make "+output.Plural(len(plan.Changes), "change"), api.Consent{api.CodeNeedsConsent}
+	question, consent := "make "+output.Plural(len(plan.Changes), "change"), api.Consent{}
 	if len(plan.Widens) > 0 {
 		if c.CLI.Bool("yes") && !c.CLI.Bool("widen") {
 			return command.Failed("if that is intended, add --widen", "these changes widen access, so nothing was changed")

@@ -85,9 +85,7 @@ func certificateAdd(c *command.Call) (err error) {
 		}
 	}
 	in := api.CertificateFiles{Certificate: files[0], Key: files[1], Force: c.CLI.Bool("force")}
-	x, err := command.Request(c, func(ctx context.Context) (api.DoorCertificate, error) {
-		return c.API.AddCertificate(ctx, in)
-	})
+	x, err := command.InvokeWith(c, c.API.AddCertificate, in)
 	if err != nil {
 		return err
 	}

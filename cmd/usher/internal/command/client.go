@@ -233,8 +233,7 @@ type Call struct {
 
 	missing *atomic.Pointer[[]api.Ref] // the nodes that the last incomplete list has omitted; nil unless the command only reads
 
-	confirmed   api.Consent // see Confirmed
-	isConfirmed bool
+	confirmed api.Consent // not empty if the command has asked itself; see Confirmed
 }
 
 // Reconnect looks for the local agent again, whose socket may have appeared since. It keeps the client if that fails.

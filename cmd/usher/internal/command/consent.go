@@ -33,7 +33,7 @@ func Guarded[T any](c *Call, change func(ctx context.Context) (T, error)) (out T
 		pending := slices.IndexFunc(cautions, func(x api.Caution) bool { return x.Kind == api.CodeFilesPending })
 
 		switch {
-		case len(open) > 0 && !c.isConfirmed:
+		case len(open) > 0 && len(c.confirmed) == 0:
 			progress.Done()
 			if err := c.ask(cautions, open); err != nil {
 				return out, err
@@ -78,11 +78,11 @@ func (c *Call) consentOfFlags() api.Consent {
 	return accepted
 }
 
-// Confirmed returns a call for a change that the command has shown and asked about itself. It accepts some kinds of cautions, and fails
-// for any other, which neither that answer nor --yes was meant for.
+// Confirmed returns a call for a change that the command has shown and asked about itself. It accepts questions and the given kinds of
+// cautions, and fails for any other, which neither that answer nor --yes was meant for.
 func (c *Call) Confirmed(kinds ...api.Code) *Call {
 	own := *c
-	own.confirmed, own.isConfirmed = kinds, true
+	own.confirmed = append(api.Consent{api.CodeNeedsConsent}, kinds...)
 	return &own
 }
 

@@ -74,8 +74,7 @@ func (n Resource[T, S]) Set(name, etag string, spec S, change func(*Call, *S) er
 
 // Delete removes a resource. It fails if the resource no longer has the given ETag.
 func (n Resource[T, S]) Delete(name, etag string, one T) error {
-	err := n.Do(func(ctx context.Context) error { return n.remove(ctx, name, api.IfMatch(etag)) })
-	if err != nil {
+	if err := n.Do(func(ctx context.Context) error { return n.remove(ctx, name, api.IfMatch(etag)) }); err != nil {
 		return err
 	}
 	return n.Print(one, func(o *output.Printer) { o.Line("%s %s is removed", n.noun, name) })

@@ -306,13 +306,11 @@ func printPublished(o *output.Printer, out changeResult) {
 
 // changeFiles applies changes atomically, and shows the progress of their replication.
 func changeFiles(c *command.Call, library string, changes []api.FileChange) (api.Published, error) {
-	send := func(ctx context.Context) (api.Published, error) {
+	done, err := command.Guarded(c, func(ctx context.Context) (api.Published, error) {
 		m := newMeter(c.Program, "copying to other nodes:", len(changes), 0)
 		defer m.done()
 		return c.API.ChangeFiles(ctx, library, changes, m.set)
-	}
-
-	done, err := command.Guarded(c, send)
+	})
 	if c.Ctx.Err() != nil {
 		return done, command.Failed("usher file list "+library+" shows whether they did",
 			"interrupted while the changes were being committed: either all of them took effect, or none")

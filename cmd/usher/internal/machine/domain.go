@@ -69,7 +69,7 @@ func (s *starter) setUpDomain(c *cli.Context) error {
 	defer client.Close()
 
 	// The cluster is new and has no users, and the instructions say who can open the apps.
-	call := (&command.Call{Program: s.Program, CLI: c, API: client, Ctx: ctx}).Confirmed(api.CodeNeedsConsent, api.CodeWidensAccess)
+	call := (&command.Call{Program: s.Program, CLI: c, API: client, Ctx: ctx}).Confirmed(api.CodeWidensAccess)
 	d := s.domain
 	existing := []string{"the cluster"}
 	for _, part := range []struct {

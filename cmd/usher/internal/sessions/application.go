@@ -211,24 +211,23 @@ func applicationAdd(c *command.Call) error {
 		return command.Usage(fmt.Sprintf("usher application add %s --host %[1]s.example.com --engine http://127.0.0.1:3000", name),
 			"an application needs --host, and --engine or --engines")
 	}
-	return storeApplication(c, spec, func(all applicationResource, spec api.ApplicationSpec, show applicationPrinter) error {
-		a, err := all.Add(name, spec)
-		if err != nil {
-			return err
-		}
-		if err := show(c, a); err != nil {
-			return err
-		}
-		return PrintAudience(c, name, "", "")
-	})
+
+	show, err := prepareApplication(c, &spec)
+	if err != nil {
+		return err
+	}
+	a, err := applications(c).Add(name, spec)
+	if err != nil {
+		return err
+	}
+
+	if err := show(c, a); err != nil {
+		return err
+	}
+	return PrintAudience(c, name, "", "")
 }
 
-type (
-	applicationResource = command.Resource[api.Application, api.ApplicationSpec]
-	applicationPrinter  = func(*command.Call, api.Application) error
-)
-
-func applications(c *command.Call) applicationResource {
+func applications(c *command.Call) command.Resource[api.Application, api.ApplicationSpec] {
 	return command.NewResource(c, "application", c.API.Application, c.API.PutApplication, c.API.RemoveApplication, applicationPrint)
 }
 
@@ -243,9 +242,13 @@ func applicationSet(c *command.Call) error {
 	if err := applicationSpec(c, &a.ApplicationSpec); err != nil {
 		return err
 	}
-	return storeApplication(c, a.ApplicationSpec, func(all applicationResource, spec api.ApplicationSpec, _ applicationPrinter) error {
-		return all.Set(a.Name, a.Etag, spec, func(*command.Call, *api.ApplicationSpec) error { return nil })
-	})
+
+	show, err := prepareApplication(c, &a.ApplicationSpec)
+	if err != nil {
+		return err
+	}
+	all := command.NewResource(c, "application", c.API.Application, c.API.PutApplication, c.API.RemoveApplication, show)
+	return all.Set(a.Name, a.Etag, a.ApplicationSpec, func(*command.Call, *api.ApplicationSpec) error { return nil })
 }
 
 func applicationList(c *command.Call) error {

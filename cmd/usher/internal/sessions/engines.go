@@ -152,24 +152,21 @@ func readAuthorities(path string) (string, error) {
 	return value, nil
 }
 
-// storeApplication applies --https to spec, and calls store with a resource that waits for the certificates before it prints.
-func storeApplication(c *command.Call, spec api.ApplicationSpec,
-	store func(applicationResource, api.ApplicationSpec, applicationPrinter) error,
-) error {
-	https, err := AskHTTPS(c, c.Arg(0), &spec)
+// prepareApplication applies --https to spec. It returns the function that waits for the certificates and prints the stored application.
+func prepareApplication(c *command.Call, spec *api.ApplicationSpec) (func(*command.Call, api.Application) error, error) {
+	https, err := AskHTTPS(c, c.Arg(0), spec)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	show := func(c *command.Call, stored api.Application) error {
+	return func(c *command.Call, stored api.Application) error {
 		a, err := https.Await(stored)
 		if err != nil {
 			return err
 		}
 		a.EngineChecks = stored.EngineChecks
 		return applicationStored(c, a)
-	}
-	return store(command.NewResource(c, "application", c.API.Application, c.API.PutApplication, c.API.RemoveApplication, show), spec, show)
+	}, nil
 }
 
 // applicationStored prints an application that has just been stored. If it has new engines, it waits for their first probes, and ends

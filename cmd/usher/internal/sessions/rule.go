@@ -240,8 +240,7 @@ func ruleRemove(c *command.Call) error {
 	if err := c.Confirm("remove rule %s (resource %s, condition %s)", r.Name, r.Resource, output.OneLine(r.Condition)); err != nil {
 		return err
 	}
-	err = c.Do(func(ctx context.Context) error { return c.API.RemoveRule(ctx, r.Name) })
-	if err != nil {
+	if err := c.Do(func(ctx context.Context) error { return c.API.RemoveRule(ctx, r.Name) }); err != nil {
 		return err
 	}
 	return c.Print(r, func(o *output.Printer) { o.Line("rule %s is removed", r.Name) })

@@ -205,9 +205,7 @@ func applyChanges(c *command.Call, changes []change, settings map[string]string)
 		return err
 	}
 	if changes[0].apply == nil {
-		if _, err := command.Request(c, func(ctx context.Context) (api.Settings, error) {
-			return c.API.ImportSettings(ctx, api.Settings{Settings: settings, Reset: true})
-		}); err != nil {
+		if _, err := command.InvokeWith(c, c.API.ImportSettings, api.Settings{Settings: settings, Reset: true}); err != nil {
 			return err
 		}
 	}
@@ -215,7 +213,7 @@ func applyChanges(c *command.Call, changes []change, settings map[string]string)
 		if ch.apply == nil {
 			continue
 		}
-		if err := c.Do(func(ctx context.Context) error { return ch.apply(ctx) }); err != nil {
+		if err := c.Do(ch.apply); err != nil {
 			return command.Failed("run the command again to apply the remaining changes", "%d of %s applied; %s %s: %w",
 				i, output.Plural(len(changes), "change"), ch.What, ch.Name, err)
 		}

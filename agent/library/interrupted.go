@@ -115,7 +115,8 @@ func (r *replica) isPublishing(made map[string]unpublished, started time.Time) b
 		// The file system's clock is coarse, and may lag a little.
 		isRecent := !is.since.Before(started) && (is.deleted || is.touched.After(started.Add(-time.Second)))
 		awaitsSpace := is.noSpace != "" && isRecent
-		if isMade && (isLeftJournal || isOnItsWay || awaitsSpace) {
+		isAwaited := isLeftJournal || isOnItsWay || awaitsSpace
+		if isMade && isAwaited {
 			return true
 		}
 	}

@@ -340,7 +340,8 @@ func (w watchedFolder) flush(ctx context.Context, made map[string]unpublished, s
 	}
 
 	// A reload that has succeeded fails for all of these, and blocked says whether it may be retried.
-	if missing = cmp.Or(missing, own); missing != "" && !isStrict {
+	missing = cmp.Or(missing, own)
+	if missing != "" && !isStrict {
 		blocked = resultError{errors.New(missing)}
 	}
 	return append(notes, undone...), blocked

@@ -139,6 +139,15 @@ func TestUndisturbedChainKeepsTheStartTimesOfLevel16(t *testing.T) {
 	}
 }
 
+// disturbedSeeds begins with seeds whose chains lose their order at feature level 16.
+func disturbedSeeds() []uint64 {
+	seeds := []uint64{3, 7}
+	for seed := range testtier.Size[uint64](0, 100) {
+		seeds = append(seeds, seed)
+	}
+	return seeds
+}
+
 func TestChainReturnsToItsOrderOneRoundAfterADisturbance(t *testing.T) {
 	fail := func(m *timetable, task string) {
 		m.failing = task
@@ -177,7 +186,7 @@ func TestChainReturnsToItsOrderOneRoundAfterADisturbance(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := range testtier.Size[uint64](2, 100) {
+			for _, seed := range disturbedSeeds() {
 				got, from := reportsOf(t, seed, fsm.FeatureLevel, false, func(m *timetable) int {
 					m.runUntil(firstDue + 150 + m.r.IntN(60))
 					disturb(m, either(m.r, slices.Concat(m.branches...)...))
@@ -210,7 +219,7 @@ func TestChainIsNotChangedByAnEarlyTestRunOrAnEdit(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := range testtier.Size[uint64](2, 100) {
+			for _, seed := range disturbedSeeds() {
 				want, _ := reportsOf(t, seed, fsm.FeatureLevel, false, func(*timetable) int { return 0 })
 				got, _ := reportsOf(t, seed, fsm.FeatureLevel, false, func(m *timetable) int {
 					disturb(m)

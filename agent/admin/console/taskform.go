@@ -96,8 +96,8 @@ func taskDialog(v *request) (*dialog, error) {
 	return q, nil
 }
 
-// taskSpec applies the submitted form to the task's current definition. During a rolling upgrade, a form from an older node may
-// lack some fields; those keep their values.
+// taskSpec applies the submitted form to the task's current definition. A field that the form lacks keeps its value,
+// because a page may have been open since before that field existed.
 func (v *request) taskSpec(form url.Values) (api.TaskSpec, error) {
 	t := api.TaskSpec{}
 	if name := v.r.PathValue("task"); name != "" {

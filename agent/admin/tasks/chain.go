@@ -90,33 +90,25 @@ func addChain(c *rest.Call, v fsm.View, t *fsm.Task, out *api.Task, s failures) 
 	after := func(t *fsm.Task) []*fsm.Task { return v.TasksAfter(t.Name) }
 	out.Chain = append(chainLinks(c, v, t, -1, before, s), chainLinks(c, v, t, 1, after, s)...)
 	slices.SortStableFunc(out.Chain, func(a, b api.Link) int { return cmp.Compare(a.Step, b.Step) })
-	out.Successes, out.Follows = successesOf(t), lastTasksOf(t)
+	for _, g := range t.Triggers {
+		addRound(out, g)
+	}
 }
 
-// lastTasksOf returns api.Task.Follows.
-func lastTasksOf(t *fsm.Task) (out []string) {
-	for _, g := range t.Triggers {
-		isStaggered := slices.ContainsFunc(g.Order.Tasks, func(p fsm.Predecessor) bool { return p.Turn == fsm.TurnEarly })
-		for i, p := range g.Order.Tasks {
-			if isStaggered && p.Turn == fsm.TurnLast {
-				out = append(out, g.Tasks[i])
-			}
-		}
-	}
-	return out
-}
+// addRound adds what an all-of trigger holds and remembers. Its text names these tasks anyway, so no scope applies.
+func addRound(out *api.Task, g fsm.Trigger) {
+	known := make([]fsm.Predecessor, len(g.Tasks))
+	copy(known, g.Order.Tasks)
+	isStaggered := slices.ContainsFunc(known, func(p fsm.Predecessor) bool { return p.Turn == fsm.TurnEarly })
 
-// successesOf returns the successes that a task's all-of triggers hold. The triggers' texts name these tasks anyway, so no scope applies.
-func successesOf(t *fsm.Task) (out []api.Success) {
-	for _, g := range t.Triggers {
-		for i, at := range g.Met {
-			if at != 0 {
-				byHand := i < len(g.Order.Tasks) && g.Order.Tasks[i].ByHand
-				out = append(out, api.Success{Trigger: g.String(), Task: g.Tasks[i], At: at.Time(), ByHand: byHand})
-			}
+	for i, at := range g.Met {
+		if at != 0 {
+			out.Successes = append(out.Successes, api.Success{Trigger: g.String(), Task: g.Tasks[i], At: at.Time(), ByHand: known[i].ByHand})
+		}
+		if isStaggered && known[i].Turn == fsm.TurnLast {
+			out.Follows = append(out.Follows, g.Tasks[i])
 		}
 	}
-	return out
 }
 
 // chainLinks returns either the upstream or the downstream tasks of t, nearest first.

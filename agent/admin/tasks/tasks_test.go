@@ -139,3 +139,19 @@ func TestTaskWarningNamesTheEngineProgramOrTagThatNoNodeHas(t *testing.T) {
 		}
 	}
 }
+
+func TestTaskShowsTheSuccessesAndTheOrderOfItsAllOfTrigger(t *testing.T) {
+	g := fsm.Trigger{Kind: fsm.TriggerAllOf, Tasks: []string{"a", "b"}, Every: time.Hour, Met: []fsm.Stamp{7, 0}}
+	for want, order := range map[string][]fsm.Predecessor{
+		"a false []": nil,
+		"a true [b]": {{Turn: fsm.TurnEarly, ByHand: true}, {Turn: fsm.TurnLast}},
+		"a true []":  {{Turn: fsm.TurnLast, ByHand: true}, {Turn: fsm.TurnLast}},
+	} {
+		var task api.Task
+		g.Order.Tasks = order
+		addRound(&task, g)
+		if len(task.Successes) != 1 || fmt.Sprint(task.Successes[0].Task, " ", task.Successes[0].ByHand, " ", task.Follows) != want {
+			t.Errorf("the task holds %+v and follows %q, want %s", task.Successes, task.Follows, want)
+		}
+	}
+}

@@ -19,7 +19,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/fsm/unicode15"
 	"github.com/ushercluster/usher/scripts/kit/released"
 )
 
@@ -131,7 +130,7 @@ func compareVersions(t *testing.T, binary string, start []byte, script []string)
 			results, err := f.Apply(entry)
 			testkit.OK(t, err)
 			for _, r := range results {
-				same(fmt.Sprintf("%d %s %s", r.Revision, r.Code, unicode15.Quote(r.Message))) // The release quotes as Go 1.26 does.
+				same(fmt.Sprintf("%d %s %+q", r.Revision, r.Code, r.Message)) // Unlike %q, this does not depend on the compiler.
 				if commands++; r.Code != "" {
 					rejected++
 				}

@@ -34,7 +34,7 @@ func main() {
 			f = original
 		default:
 			for _, r := range must(f.Apply(must(hex.DecodeString(in.Text())))) {
-				fmt.Fprintf(out, "%d %s %q\n", r.Revision, r.Code, r.Message)
+				fmt.Fprintf(out, "%d %s %+q\n", r.Revision, r.Code, r.Message)
 			}
 		}
 	}

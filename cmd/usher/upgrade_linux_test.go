@@ -132,7 +132,7 @@ func upgradeOneByOne(ctx context.Context, u *upgradeCluster) {
 			u.awaitServing(ctx, a)
 		case i < len(u.Agents)-1:
 			u.awaitGated(ctx, a, []string{"waits for n2, n3;", "waits for n3;"}[i])
-			u.refuses(ctx, a, "these nodes run an old release", "node", "restart", "--all", "--yes")
+			u.refuses(ctx, a, "upgrade to 0.11.0 first", "node", "restart", "--all", "--yes")
 			u.awaitServing(ctx, u.Agents[2])
 		default:
 			u.awaitGated(ctx, a, "waits for the central node to save a snapshot")
@@ -179,7 +179,7 @@ func upgradeWithoutOneNode(ctx context.Context, u *upgradeCluster) {
 		u.awaitGated(ctx, first, "waits for n3;")
 		u.awaitGated(ctx, second, "waits for n3;")
 		u.refuses(ctx, first, "nothing can be changed until", "setting", "set", "door.show_node", "false")
-		u.refuses(ctx, first, "these nodes are down: n3", "node", "restart", "--all", "--yes")
+		u.refuses(ctx, first, "node n3 is down", "node", "restart", "--all", "--yes")
 		systemd("READY=1")
 		systemd("WATCHDOG=1")
 	}

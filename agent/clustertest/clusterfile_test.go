@@ -239,7 +239,7 @@ func TestClusterFileChangesOnlyWhatDiffers(t *testing.T) {
 			name, file, want string
 			prune            bool
 		}{
-			{"keep a pause", "tasks: {tidy: {program: tidy, every: 1440m, attempts: 3}}", "", false},
+			{"keep a pause", "tasks: {tidy: {program: tidy, every: 1440m, attempts: 1}}", "", false},
 			{"end a pause", "tasks: {tidy: {program: tidy, every: 24h, paused: false}}", "update tasks/tidy", false},
 			{"omit a field", "nodes: {n1: {}, later: {tags: a}}", "update nodes/n1", false},
 			{"add", "applications: {a: {hosts: a.example, engines: a}, b: {hosts: b.example, engines: b}}",

@@ -196,13 +196,13 @@ func TestNamedSeatsNeedIdentifiedUsersOnlyWhereSeatsAreTaken(t *testing.T) {
 	})
 }
 
-func TestFirstApplicationDoesNotPageAgainBeforeItsEngineRuns(t *testing.T) {
+func TestFirstApplicationPagesOnceBeforeItsEngineRuns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 1, func(n *Node) { n.Config.Engines = nil })
 		p := newPager(c)
 		time.Sleep(pagedWithin)
-		p.wantStates("new_users_refused", "began")
+		p.wantStates("new_users_refused") // So far, the cluster only schedules.
 
 		spec := api.ApplicationSpec{Hosts: []string{"wiki.example"}, EngineURLs: []string{"http://127.0.0.1:3000"}}
 		c.succeeds(c.Node(1).API().PutApplication(t.Context(), "wiki", spec, api.Accept(api.CodeEngineUnreachable)))

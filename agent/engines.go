@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/local"
 	"github.com/ushercluster/usher/agent/library/home"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -43,10 +44,29 @@ func (a *Agent) useEngines(r *running, g *group.Group, engines local.List) {
 		e.Start(g, r.load.watch)
 	}
 	r.door.SetEngines(doorEngines(engines))
+	for _, e := range removed {
+		// If only this node has stopped forwarding, the sessions continue through others.
+		now := fsm.OwnerOf(a.node.View().Applications(), e.Name()).EngineURL(e.Name())
+		if e.Config().Shared && !engine.SameURL(now, e.Config().URL.String()) {
+			r.door.ExpireRemoved(e.Name())
+		}
+	}
+
 	a.runner.UseEngines(engines.Engines())
 	if err := removed.Close(); err != nil {
 		a.node.Log.Warn().Err(err).Msg("a removed engine did not close cleanly")
 	}
+}
+
+// servedLibraries returns when each library that an application serves was last configured. Its tags decide where its engine runs.
+func servedLibraries(v fsm.View) (revisions []uint64) {
+	for _, a := range v.Applications() {
+		name, _ := a.Library()
+		if name != "" && v.Library(name) != nil {
+			revisions = append(revisions, v.Library(name).Modified)
+		}
+	}
+	return revisions
 }
 
 // isSpareRoute reports whether an engine is shared and has another owner, which alone exports its gauges.

@@ -202,7 +202,7 @@ func (a *Agent) openWorkloads(ctx context.Context) (err error) {
 	a.egress = egress.New(o.Network)
 	a.engines = local.NewSet(local.Options{
 		Node: n, Network: o.Network, Dial: a.egress.DialKnown, ReloadDelay: o.ReloadDelay, Registerer: a.registry, Processes: o.Processes,
-		Demo:         o.Demo,
+		Demo: o.Demo, Rivals: a.egress.KnownRivals, Replicas: func() local.Replicas { return a.running.Load().files },
 		OwnAddresses: a.ownAddresses, LibraryFolder: libraryFolder, IsSpare: a.isSpareRoute,
 	})
 	engines, err := a.engines.Prepare(ctx, cfg)

@@ -58,14 +58,16 @@ func (a *Agent) serveReloads(ctx context.Context, r *running, g *group.Group) er
 	var applications []*fsm.Application
 	var self *fsm.Node
 	var certificates []string
+	var libraries []uint64
 	// Until the projection opens, the state may be one from the cluster's history, whose engines must not be contacted.
 	for opening, report := r.projection.Opened(), false; ; {
 		v := a.node.View()
 		all, row := v.Applications(), v.Node(a.node.Self)
 		inherited := slices.Concat(fsm.EngineCertificateAuthorities.In(v), fsm.EngineCertificateNames.In(v))
 		isSame := row == self && slices.Equal(all, applications) && slices.Equal(inherited, certificates)
-		if opening == nil && !isSame {
-			applications, self, certificates = all, row, inherited
+		served := servedLibraries(v)
+		if opening == nil && (!isSame || !slices.Equal(served, libraries)) {
+			applications, self, certificates, libraries = all, row, inherited, served
 			if engines, differ := a.engines.PrepareForApplications(ctx, a.Config()); differ {
 				a.useEngines(r, g, engines)
 				report = true

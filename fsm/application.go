@@ -31,7 +31,7 @@ const (
 type Application struct {
 	Meta
 	Name        string
-	Hosts       []string // lowercase; *.example.com matches all subdomains, bi.example.com/wiki/ only that path
+	Hosts       []string // lowercase; *.example.com matches all subdomains, bi.example.com/wiki/ only that path; see also AnyHost
 	Engines     []string // engine name patterns, with * and ?
 	Maintenance string   // notice shown to users instead of the application; empty if not in maintenance
 	Seats       bool     // whether its sessions need license seats
@@ -60,11 +60,12 @@ func (a *Application) CodecDecodeSelf(d *codec.Decoder) {
 	d.MustDecode((*plain)(a))
 }
 
-// HostNames returns the application's distinct host names, without paths. Those of its documents come last.
+// HostNames returns the application's distinct host names, without paths. Those of its documents come last. AnyHost is not a name.
 func (a *Application) HostNames() []string {
 	var out []string
 	for _, host := range a.Hosts {
-		if name, _, _ := strings.Cut(host, "/"); !slices.Contains(out, name) {
+		name, _, _ := strings.Cut(host, "/")
+		if name != AnyHost && !slices.Contains(out, name) {
 			out = append(out, name)
 		}
 	}
@@ -201,6 +202,14 @@ func (v View) Prefixes(a *Application) []string {
 	return PrefixesOf(a.Hosts)
 }
 
+// EnginePrefix returns an application's door.engine_prefix without the final slash. A library has none, because its URL names its folder.
+func (v View) EnginePrefix(a *Application) string {
+	if library, _ := a.Library(); library != "" {
+		return ""
+	}
+	return strings.TrimSuffix(DoorEnginePrefix.In(v.For(a)), "/")
+}
+
 // PrefixesOf returns the distinct paths of some hosts, sorted and without the final slash.
 func PrefixesOf(hosts []string) []string {
 	out := make([]string, len(hosts))
@@ -248,12 +257,13 @@ func (v View) DocumentPatterns(a *Application) []string {
 }
 
 // HealthProbe returns engine.health_probe for the engines of an application. The path of the application's own probe gets
-// its prefix unless it already begins with it. The cluster's probe is meant for all engines, and stays as it is.
+// its prefix unless it already begins with it. The cluster's probe is meant for all engines, and stays as it is. So does a probe beside
+// door.engine_prefix, because the server's health page may be outside of that path.
 func (v View) HealthProbe(a *Application) string {
 	probe, prefixes := EngineHealthProbe.In(v.For(a)), v.Prefixes(a)
 	words := unicode15.Fields(probe)
 	at := slices.IndexFunc(words, func(word string) bool { return word[0] == '/' })
-	if at < 0 || !a.HasSetting(string(EngineHealthProbe)) {
+	if at < 0 || !a.HasSetting(string(EngineHealthProbe)) || v.EnginePrefix(a) != "" {
 		return probe
 	}
 	for _, prefix := range prefixes {
@@ -383,12 +393,13 @@ func (a *Application) normalize(level uint32) *Error {
 	}
 	for _, host := range a.Hosts {
 		name, path, below := strings.Cut(host, "/")
-		if below && (level < levelSignIn || !validPrefix(path)) {
+		if below && (level < levelSignIn || !ValidPrefix(path)) {
 			return refuse(CodeInvalid,
 				"%q: a path begins and ends with '/', and has words of letters, digits and -._~ between, such as /wiki/",
 				clip("/"+path, 64))
 		}
-		if !ValidHost(name) {
+		isAny := name == AnyHost && level >= LevelAnyHost
+		if !ValidHost(name) && !isAny {
 			return refuse(CodeInvalid, "%q is no host: write a name such as app.example.com or *.example.com, without a port, and in the form xn--... if it has other letters", clip(host, 64))
 		}
 	}
@@ -439,9 +450,9 @@ func (a *Application) normalizeSettings(level uint32) *Error {
 	return nil
 }
 
-// validPrefix accepts a sequence of simple path segments, each ending in a slash. It rejects anything that engines could interpret
+// ValidPrefix accepts a sequence of simple path segments, each ending in a slash. It rejects anything that engines could interpret
 // in different ways.
-func validPrefix(path string) bool {
+func ValidPrefix(path string) bool {
 	if len(path) > 128 || !strings.HasSuffix(path, "/") {
 		return false
 	}

@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -20,6 +21,40 @@ func (a *Application) Selects(n *Node) bool {
 	}
 	_, tagged := common(a.EngineTags, n.Tags)
 	return tagged || slices.Contains(a.EngineNodes, n.Name) || len(a.EngineNodes)+len(a.EngineTags) == 0
+}
+
+// LibraryScheme begins the URL of an engine that serves the files of a library, as in library:NAME or library:NAME/FOLDER.
+const LibraryScheme = "library"
+
+// Library returns the library whose files the application serves, or "". folder is empty or ends in a slash. The proposer has made sure
+// that such an application has no other engine URL. a may be nil.
+func (a *Application) Library() (name, folder string) {
+	if a == nil || len(a.EngineURLs) == 0 {
+		return "", ""
+	}
+
+	place, isLibrary := strings.CutPrefix(a.EngineURLs[0], LibraryScheme+":")
+	if !isLibrary {
+		return "", ""
+	}
+	name, folder, _ = strings.Cut(strings.TrimSuffix(place, "/")+"/", "/")
+	return name, folder
+}
+
+// RunsOn is like Selects, but leaves out the nodes without the tags of the library that the application serves. find returns a library by
+// its name, or nil.
+func (a *Application) RunsOn(n *Node, find func(name string) *Library) bool {
+	name, _ := a.Library()
+	if name == "" || !a.Selects(n) {
+		return a.Selects(n)
+	}
+
+	l := find(name)
+	if l == nil {
+		return false
+	}
+	_, isTagged := common(l.Nodes, n.Tags)
+	return isTagged || len(l.Nodes) == 0
 }
 
 // EngineURL returns the URL of the engine that the application defines under a name, or "". a may be nil.

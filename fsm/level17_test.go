@@ -16,12 +16,14 @@ func TestLevel17CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.now = r.f.View().At()
 	r.laterSettings(17)
 	r.order("before", false)
+	r.anyHost(false)
 	checkAttempts := r.formerDefaults()
 
 	r.toLevel(17)
 
 	checkAttempts()
 	r.order("after", true)
+	r.anyHost(true)
 	r.laterSettings(17)
 	r.snapshot("end.snapshot.gz")
 	r.keep()

@@ -94,6 +94,8 @@ const (
 	LevelRunOnce   = 17 // a program has one attempt by default, and all direct programs of a group wait for its crashed node
 	LevelLongNames = 17 // a name that would be too long if it were escaped as usual has a shorter form
 	levelOrder     = 17 // an all-of trigger returns to its order after a disturbance, and keeps its successes through an edit
+	LevelAnyHost   = 17 // an application can have the host *
+	LevelFileSites = 17 // an application's engine can be a library
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

@@ -140,6 +140,7 @@ const (
 	DoorShowNode                 BoolKey     = "door.show_node"
 	DoorShutdownDelay            DurationKey = "door.shutdown_delay"
 	DoorShutdownGrace            DurationKey = "door.shutdown_grace"
+	DoorEnginePrefix             TextKey     = "door.engine_prefix"
 	DoorStripPrefix              BoolKey     = "door.strip_prefix"
 	DoorTrustedNetworks          NetworksKey = "door.trusted_networks"
 	DoorURLHeader                TextKey     = "door.url_header"

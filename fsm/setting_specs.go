@@ -410,7 +410,8 @@ var laterSpecs = map[uint32][]Spec{
 			"Request header in which engines get the URL that the user requested, such as X-RSC-Request for Posit Connect. Empty sends none."},
 		{"engine.certificate_authorities", TypeList, "", 0, 16 * kib, nil,
 			"The only CAs to trust for an application's engine URLs, as base64 certificates; usher application set --engine-ca sets this " +
-				"from a file. If it is empty, each node trusts its system's CAs and its engine.ca."},
+				"from a file. A server that presents one of them itself needs no particular name. If it is empty, each node trusts its " +
+				"system's CAs and its engine.ca."},
 		{"engine.certificate_names", TypeList, "", 0, 2 * kib, nil,
 			"Names to expect in the certificates at an application's engine URLs: HOST for all, or ENGINE=HOST for one. By default, " +
 				"that is the URL's host."},
@@ -420,7 +421,11 @@ var laterSpecs = map[uint32][]Spec{
 	},
 	15: {},
 	16: {},
-	17: {},
+	17: {
+		{"door.engine_prefix", TypeText, "", 0, 128, nil,
+			"Path that engines get in front of each request's path, such as /reports/. It is added after door.strip_prefix has acted, " +
+				"and is removed from redirects and cookies."},
+	},
 }
 
 // applicationSettings lists the settings that an application can override, by the feature level that first allowed it. The lists of
@@ -454,7 +459,7 @@ var applicationSettings = map[uint32][]string{
 	14: {"door.redirect_root", "door.url_header", "engine.certificate_authorities", "engine.certificate_names", "engine.identity_groups"},
 	15: {},
 	16: {},
-	17: {},
+	17: {"door.engine_prefix"},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

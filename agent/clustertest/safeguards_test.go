@@ -297,7 +297,7 @@ func outcomeOf(c *Cluster, request string) (safeguardOutcome, string) {
 
 func allSafeguards() map[string]safeguardCase {
 	all := applicationSafeguards()
-	for _, table := range []map[string]safeguardCase{grantSafeguards(), userSafeguards(), otherSafeguards()} {
+	for _, table := range []map[string]safeguardCase{grantSafeguards(), userSafeguards(), otherSafeguards(), siteSafeguards()} {
 		maps.Copy(all, table)
 	}
 	return all

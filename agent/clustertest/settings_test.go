@@ -36,6 +36,7 @@ type settingCase struct {
 // testedElsewhere maps the settings that need more than a simple check to the tests that cover them.
 var testedElsewhere = map[string]func(*testing.T){
 	"door.redirect_root":             TestApplicationBelowAPrefixGetsTheRootAndTheOriginalURL,
+	"door.engine_prefix":             TestEnginePrefixFollowsTheStrippedOneAndIsHiddenFromGrants,
 	"door.url_header":                TestApplicationBelowAPrefixGetsTheRootAndTheOriginalURL,
 	"engine.certificate_authorities": TestHTTPSServerIsTrustedByItsApplicationOrByTheNode,
 	"engine.certificate_names":       TestHTTPSServerIsTrustedByItsApplicationOrByTheNode,

@@ -2,7 +2,9 @@ package clustertest
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -353,18 +355,30 @@ func TestNameOfSharedServerMeansOneURLOnAllNodes(t *testing.T) {
 	})
 }
 
+// issuedCertificate returns a certificate for a host, and that of its CA in base64.
+func issuedCertificate(t *testing.T, host string) (tls.Certificate, string) {
+	cert, _ := testkit.Certificate(t, time.Now().Add(time.Hour), host)
+	ca := &x509.Certificate{NotAfter: cert.Leaf.NotAfter, IsCA: true, BasicConstraintsValid: true}
+	ca.Subject.CommonName = "ca"
+
+	root, err := x509.CreateCertificate(rand.Reader, ca, ca, cert.Leaf.PublicKey, cert.PrivateKey)
+	testkit.OK(t, err)
+	cert.Certificate[0], err = x509.CreateCertificate(rand.Reader, cert.Leaf, ca, cert.Leaf.PublicKey, cert.PrivateKey)
+	testkit.OK(t, err)
+	return cert, base64.StdEncoding.EncodeToString(root)
+}
+
 func TestHTTPSServerIsTrustedByItsApplicationOrByTheNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newSharedCluster(t, 1, 0)
 		n := c.Node(1)
-		cert, _ := testkit.Certificate(t, time.Now().Add(time.Hour), "bi.example")
+		cert, ca := issuedCertificate(t, "bi.example")
 		ln, err := c.Net.Host("bi", "10.7.0.1").Listen(t.Context(), "tcp", "10.7.0.1:443")
 		testkit.OK(t, err)
 		server := &http.Server{Handler: http.NotFoundHandler(), ErrorLog: log.New(io.Discard, "", 0)}
 		go func() { _ = server.Serve(tls.NewListener(ln, &tls.Config{Certificates: []tls.Certificate{cert}})) }() // until Close
 		defer server.Close()
-		ca := base64.StdEncoding.EncodeToString(cert.Certificate[0])
 		for _, tt := range []struct {
 			authorities, names string
 			inFile             []string
@@ -372,6 +386,7 @@ func TestHTTPSServerIsTrustedByItsApplicationOrByTheNode(t *testing.T) {
 		}{
 			{"", "bi.example", nil, "give its application --engine-ca"},
 			{ca, "", nil, "give its application --engine-tls-name"},
+			{base64.StdEncoding.EncodeToString(cert.Certificate[0]), "", nil, ""},
 			{ca, "other.example,wiki=bi.example", nil, ""},
 			{ca, "", []string{"wiki=bi.example"}, ""},
 			{ca, "", []string{"bi.example"}, ""},

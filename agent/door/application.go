@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -25,7 +26,9 @@ import (
 type ApplicationSettings struct {
 	Name string // lowercase letters, digits, "-" and "."; "" is the default application
 	// Hosts are lowercase and have no port. *.example.com matches all subdomains, and bi.example/wiki/ matches only that path.
+	// fsm.AnyHost matches every host except NamedHosts.
 	Hosts       []string
+	NamedHosts  []string       // see fsm.View.NamedHosts; needed only with fsm.AnyHost
 	StripPrefix bool           // remove the host's path from requests and send it as X-Forwarded-Prefix
 	Maintenance string         // text shown instead of the application; "" if not in maintenance
 	Request     []HeaderChange // changes to request headers
@@ -93,6 +96,7 @@ type applications struct {
 	named     map[string]*Settings // the other applications, by name
 	hosts     map[string]*Settings // applications by exact host name
 	wildcards []wildcardHost       // wildcard hosts, longest first
+	anyHost   *Settings            // the application that has all of fsm.AnyHost, or nil
 	paths     []pathOfHost         // longest first; paths take precedence over hosts
 	owner     func(engine string) string
 }
@@ -105,7 +109,7 @@ type wildcardHost struct {
 
 // pathOfHost is a path that belongs to a different application than the rest of its host.
 type pathOfHost struct {
-	host string // may be a wildcard, such as *.example.com
+	host string // may be a wildcard, such as *.example.com, or fsm.AnyHost
 	path string // begins and ends with a slash
 	set  *Settings
 }
@@ -135,6 +139,8 @@ func (s *Settings) AddApplications(others []*Settings, owner func(engine string)
 		for _, host := range a.Hosts {
 			if name, path, ok := strings.Cut(host, "/"); ok {
 				all.paths = append(all.paths, pathOfHost{name, "/" + path, o})
+			} else if host == fsm.AnyHost {
+				all.anyHost = o
 			} else if suffix, ok := strings.CutPrefix(host, "*"); ok {
 				all.wildcards = append(all.wildcards, wildcardHost{suffix, o})
 			} else {
@@ -182,7 +188,24 @@ func (a *applications) at(host []byte) *Settings {
 			return b.set
 		}
 	}
+	if a.anyHost != nil && !a.anyHost.Application.isNamed(name) {
+		return a.anyHost
+	}
 	return a.fallback
+}
+
+// isNamed reports whether fsm.AnyHost must leave a result of lowerHost to others.
+func (a *ApplicationSettings) isNamed(name []byte) bool {
+	return slices.ContainsFunc(a.NamedHosts, func(pattern string) bool { return matchesName(pattern, name) })
+}
+
+// matchesName reports whether a host or a wildcard, such as *.example.com, matches a result of lowerHost.
+func matchesName(pattern string, name []byte) bool {
+	suffix, isWildcard := strings.CutPrefix(pattern, "*")
+	if !isWildcard {
+		return string(name) == pattern
+	}
+	return len(name) > len(suffix) && string(name[len(name)-len(suffix):]) == suffix
 }
 
 // LookAt returns the branding of the application at a host.
@@ -247,11 +270,10 @@ func (r *request) hostHasPaths() bool {
 func (p *pathOfHost) matchesHost(host []byte) bool {
 	var buf [maxHost]byte
 	name := lowerHost(&buf, host)
-	suffix, isWildcard := strings.CutPrefix(p.host, "*")
-	if !isWildcard {
-		return string(name) == p.host
+	if p.host == fsm.AnyHost {
+		return !p.set.Application.isNamed(name)
 	}
-	return len(name) > len(suffix) && string(name[len(name)-len(suffix):]) == suffix
+	return matchesName(p.host, name)
 }
 
 // pathAt returns the application path that matches host and path, or nil. The trailing slash of the application path is optional.

@@ -76,6 +76,6 @@ func (r *request) neededByReached() bool {
 		return slices.ContainsFunc(r.set.all(), func(s *Settings) bool { return r.reaches(s) && s.SignIn != nil })
 	}
 	return slices.ContainsFunc(r.set.applications.paths, func(p pathOfHost) bool {
-		return r.reaches(p.set) && hostname.Matches(p.host, host) && (!signsIn || p.set.SignIn != nil)
+		return r.reaches(p.set) && p.matchesHost(r.client.host) && (!signsIn || p.set.SignIn != nil)
 	})
 }

@@ -190,7 +190,7 @@ func (x *fastPath) enter(id session.ID, e *session.LocalEngine, addr session.Cli
 		return false
 	}
 	health, _ := e.Health()
-	isBroken := health == peer.Unhealthy && e.IsBroken()
+	isBroken := health == peer.Unhealthy && e.WasBroken(0)
 	if health == peer.Dead || isBroken || e.IsHung() {
 		// The slow path decides whether the session waits for a restart or moves.
 		return false
@@ -277,7 +277,7 @@ func (x *fastPath) fallBackFrom(err error, stale bool) bool {
 
 // headToEngine appends the header section of a user's request to a local engine.
 func (x *fastPath) headToEngine(dst []byte) []byte {
-	dst = x.r.appendFields(x.appendHost(http1.AppendRequestLine(dst, x.r.Request)))
+	dst = x.r.appendFields(x.appendHost(x.r.appendEngineLine(dst)))
 	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.Session[:8])
 	dst = appendText(dst, "\r\n"+fieldDoor+": ", x.d.nodeName(x.d.cfg.Self))
 	return x.appendEnd(dst)
@@ -310,7 +310,7 @@ func (x *fastPath) headToOwner(dst []byte) []byte {
 
 // headFromAgent appends the header section of another agent's request to a local engine.
 func (x *fastPath) headFromAgent(dst []byte) []byte {
-	dst = x.r.appendFields(x.appendHost(http1.AppendRequestLine(dst, x.r.Request)))
+	dst = x.r.appendFields(x.appendHost(x.r.appendEngineLine(dst)))
 	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.Session[:8])
 	if door := x.r.claim.door; len(door) > 0 {
 		dst = append(append(dst, "\r\n"+fieldDoor+": "...), door...)

@@ -9,6 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/portal"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // The portal lists all applications, but only the one at whose address it was requested has identified the user. This file predicts
@@ -98,10 +99,15 @@ func (r *request) addressOf(to *Settings) (origin, prefix string, ok bool) {
 	_, port, _ := net.SplitHostPort(string(r.client.host))
 	for _, address := range addresses {
 		host, _, _ := strings.Cut(address, "/")
-		switch path := strings.TrimSuffix(address[len(host):], "/"); {
+		path := strings.TrimSuffix(address[len(host):], "/")
+		if host == fsm.AnyHost && to.Gate != nil { // That is the only one of its names that the doors know.
+			host = to.Gate.Host()
+		}
+
+		switch {
 		case r.hostPath == "" && r.set.ofHost(here+path) == to:
 			return "", path, true
-		case !ok && !strings.HasPrefix(host, "*") && r.set.ofHost(address) == to:
+		case !ok && !strings.HasPrefix(host, "*") && r.set.ofHost(host+path) == to:
 			origin, prefix, ok = "//"+strings.TrimSuffix(host+":"+port, ":"), path, true
 		}
 	}

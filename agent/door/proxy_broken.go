@@ -3,6 +3,7 @@ package door
 import (
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -18,12 +19,15 @@ func isUnavailable(status int) bool {
 }
 
 // leaveIfBroken is called when an engine has failed a request. If the session should move, it drops it and returns the refusal that makes
-// the user's door move it. Otherwise it returns nil. own is the lease of the request, or nil if that has ended.
-func (d *Door) leaveIfBroken(c session.Claim, q *upstream.Request, set *Settings, own *session.Lease) *session.Failure {
+// the user's door move it. Otherwise it returns nil. own is the lease of the request, or nil if that has ended. took is the time since the
+// request was sent.
+func (d *Door) leaveIfBroken(c session.Claim, q *upstream.Request, set *Settings, own *session.Lease, took time.Duration) *session.Failure {
+	// A request that may have broken this engine would break the next one too.
 	e := d.owner.Engines()[c.Engine]
-	if e == nil || !e.IsBroken() {
+	if e == nil || !e.WasBroken(took) {
 		return nil
 	}
+
 	mayRepeat := isSafe([]byte(q.Method)) && q.ContentLength == 0
 	if !mayRepeat || !d.mayLeave(e, c, set) {
 		return nil
@@ -41,6 +45,11 @@ func (d *Door) leaveIfBroken(c session.Claim, q *upstream.Request, set *Settings
 func (d *Door) mayLeave(e *session.LocalEngine, c session.Claim, set *Settings) bool {
 	dir := d.cfg.Directory()
 	if dir == nil || d.homeOf(c.Document) != nil {
+		return false
+	}
+
+	// The user's door never moves a request on which this engine has closed a connection.
+	if c.WasClosed {
 		return false
 	}
 

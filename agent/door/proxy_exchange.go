@@ -253,7 +253,7 @@ func (x *exchange) refuse(pr *page.Problem) {
 		own.Links = append(own.Links, page.Link{Text: "See your open sessions", To: x.req.portalPath() + string(portal.OpenSessions)})
 		pr = &own
 	}
-	x.reply.page(pr)
+	x.reply.page(x.req.offerBasic(pr))
 }
 
 // takeBody prepares the request body. If the client fails to send it, takeBody ends the request and returns false.

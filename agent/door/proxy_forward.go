@@ -189,7 +189,7 @@ func (d *Door) tryEngine(
 	defer leave()
 	l, f := d.owner.BeginRequest(ctx, c)
 	if f != nil && f.CircuitOpenFor > 0 {
-		return cmp.Or(d.leaveIfHung(ctx, c, p.req), d.leaveIfBroken(c, q, p.req.set, nil), f)
+		return cmp.Or(d.leaveIfHung(ctx, c, p.req), d.leaveIfBroken(c, q, p.req.set, nil, 0), f)
 	}
 	if f != nil {
 		return f
@@ -207,6 +207,7 @@ func (d *Door) tryEngine(
 	e := l.Engine
 	d.watchForRestart(ctx, l, c, p.req.set, q)
 	describeSession(q.Header, c)
+	q.Target = p.req.set.EnginePrefix + q.Target
 	if host := e.HostHeader(); host != "" {
 		q.Host = host
 	}
@@ -225,9 +226,8 @@ func (d *Door) tryEngine(
 		// If another attempt follows, it must open the session as if it were the first.
 		l.Fail(p.outcome(f), p.req.source(), f.Sent && !f.Stale && !f.Unread)
 
-		// An engine that had long been failing its probes did not die on this request.
 		if f.Refusal == session.RefusedLost {
-			return cmp.Or(d.leaveIfBroken(c, q, p.req.set, nil), f)
+			return cmp.Or(d.leaveIfBroken(c, q, p.req.set, nil, took), f)
 		}
 		return f
 	}
@@ -238,7 +238,7 @@ func (d *Door) tryEngine(
 		l.RateEngine(c, resp.Status)
 	}
 	if isUnavailable(resp.Status) {
-		f = d.leaveIfBroken(c, q, p.req.set, l)
+		f = d.leaveIfBroken(c, q, p.req.set, l, took)
 	}
 	if f != nil {
 		_ = resp.Body.Close() // another engine will respond

@@ -33,7 +33,7 @@ func (d *Door) endOutages() {
 	d.outages.since.Range(func(name, _ any) bool {
 		all := d.settings().all()
 		i := slices.IndexFunc(all, func(s *Settings) bool { return s.Application.Name == name })
-		if i < 0 || slices.ContainsFunc(d.enginesOf(all[i]), isOpen) {
+		if i < 0 || slices.ContainsFunc(d.enginesOf(all[i]), isUp) {
 			d.outages.since.Delete(name)
 		}
 		return true
@@ -53,6 +53,13 @@ func (d *Door) enginesOf(set *Settings) []placement.Candidate {
 func isOpen(c placement.Candidate) bool {
 	open, _ := placement.Eligible(c, placement.Request{})
 	return open
+}
+
+// isUp reports whether an engine ends an outage. A busy one does, because it takes new users as a last resort. Otherwise, the wait for a
+// restart would already be used up when a server exits that has long been finishing its requests.
+func isUp(c placement.Candidate) bool {
+	open, reason := placement.Eligible(c, placement.Request{})
+	return open || reason == placement.Busy
 }
 
 // hasAlternative reports whether the users of a dead local engine can be served through another node, or are about to move to another

@@ -258,7 +258,7 @@ func (x *fastPath) appendRewritten(dst, name, value []byte, setsCookie bool) ([]
 		o := x.r.ownAddressOf(x.engine)
 		next(o.rewrite(dst, name, value))
 	}
-	if x.r.prefix != nil {
+	if x.r.translatesPaths() {
 		next(x.r.addPrefix(dst, name, value, setsCookie))
 	}
 	if x.r.conn.agent == "" && s != nil && s.Cookies.changes() && http1.EqualFold(name, "set-cookie") {
@@ -293,7 +293,7 @@ func (r *request) sendsPrefix() bool {
 	return r.prefix != nil && (len(r.set.Application.Request) == 0 || !changes(r.set.Application.Request, []byte(fieldPrefix)))
 }
 
-// addPrefix appends the value of a response header with the prefix added to its path. It returns false if the value needs no
+// addPrefix appends the value of a response header with its path as the user sees it. It returns false if the value needs no
 // change. setsCookie says whether the response has a Set-Cookie header.
 func (r *request) addPrefix(dst, name, value []byte, setsCookie bool) ([]byte, bool) {
 	at := 0
@@ -313,11 +313,17 @@ func (r *request) addPrefix(dst, name, value []byte, setsCookie bool) ([]byte, b
 		}
 	}
 	origin, path, ok := r.splitOwnAddress(value[at:])
-	// Leave a path alone if it already has the prefix, unless following it would only lead back to the same redirect.
-	if !ok || r.hasPrefix(path) && !(http1.EqualFold(name, "location") && r.wouldLoop(path, setsCookie)) {
+	if !ok {
 		return dst, false
 	}
-	return append(append(append(dst, value[:at+len(origin)]...), r.prefix...), path...), true
+
+	// A path may already have the prefix, unless following it would only lead back to the same redirect.
+	mayKnowPrefix := r.hasPrefix(path) && (!http1.EqualFold(name, "location") || !r.wouldLoop(path, setsCookie))
+	path, ok = r.usersPath(path, mayKnowPrefix)
+	if !ok {
+		return dst, false
+	}
+	return append(append(dst, value[:at+len(origin)]...), path...), true
 }
 
 // splitOwnAddress splits an address before its path. It returns false if the address is relative or leads to another site.
@@ -397,8 +403,12 @@ func (r *request) addPrefixToLinks(dst, links []byte) ([]byte, bool) {
 			i++
 		case c == '<' && !quoted:
 			target, _, _ := bytes.Cut(links[i+1:], []byte(">"))
-			if origin, path, ok := r.splitOwnAddress(target); ok && !r.hasPrefix(path) {
-				dst = append(append(append(dst, links[copied:i+1+len(origin)]...), r.prefix...), path...)
+			origin, path, ok := r.splitOwnAddress(target)
+			if ok {
+				path, ok = r.usersPath(path, r.hasPrefix(path))
+			}
+			if ok {
+				dst = append(append(dst, links[copied:i+1+len(origin)]...), path...)
 				copied = i + 1 + len(target)
 			}
 			i += len(target)
@@ -424,15 +434,23 @@ func (r *request) addPrefixToCookie(dst, field []byte) ([]byte, bool) {
 		}
 		return false
 	})
-	if !isFromRoot(path) || r.hasPrefix(path) {
+	if !isFromRoot(path) {
 		return dst[:begin], false
 	}
-	return append(append(append(dst, "; Path="...), r.prefix...), path...), true
+
+	if r.coversEnginePrefix(path) {
+		path = []byte(r.set.EnginePrefix)
+	}
+	path, ok := r.usersPath(path, r.hasPrefix(path))
+	if !ok {
+		return dst[:begin], false
+	}
+	return append(append(dst, "; Path="...), path...), true
 }
 
 // addPrefixes is addPrefix for the slow path.
 func (r *request) addPrefixes(h http.Header) {
-	if r.prefix == nil {
+	if !r.translatesPaths() {
 		return
 	}
 	for _, name := range [...]string{"Location", "Refresh", "Set-Cookie", "Content-Location", "Link"} {
@@ -453,7 +471,7 @@ func (s *Settings) signInAtHost(host string, own *signin.Settings) *signin.Setti
 		return own
 	}
 	for _, p := range s.applications.paths {
-		if hostname.Matches(p.host, host) && serves(p.set.SignIn) {
+		if p.matchesHost([]byte(host)) && serves(p.set.SignIn) {
 			return p.set.SignIn
 		}
 	}

@@ -74,7 +74,7 @@ func (x *exchange) take(ctx context.Context, step retry.Step, f *session.Failure
 		x.takeRoute(step.Route)
 		return x.try(ctx)
 	case retry.AwaitAny:
-		if !slices.ContainsFunc(x.d.enginesOf(x.set), isOpen) {
+		if !slices.ContainsFunc(x.d.enginesOf(x.set), isUp) {
 			return f
 		}
 		b, pr = x.bind(ctx)

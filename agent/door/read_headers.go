@@ -199,9 +199,9 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 		return dropField
 	}
 	// Drop a header that the application's settings replace or remove. Also drop one that could make an engine serve another path than the
-	// door has checked, such as a path without a grant or the calls that save and restore sessions.
+	// door has checked: one without a grant, one outside of the engine's prefix, or the calls that save and restore sessions.
 	if len(r.set.Application.Request) > 0 && changes(r.set.Application.Request, name) ||
-		(r.set.Grants != nil || r.set.Session.SaveEvery > 0) && renamesPath(name) {
+		(r.set.Grants != nil || r.set.Session.SaveEvery > 0 || r.set.EnginePrefix != "") && renamesPath(name) {
 		return dropField
 	}
 	return passField

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -312,9 +311,8 @@ func (x *exchange) sendPublicKeys() {
 	// The door's own pages are outside of all prefixes, so the host's address also serves the applications at its paths.
 	candidates := []*Settings{x.set}
 	if all := x.set.applications; all != nil && !x.req.asksForKeysAtPrefix() {
-		host := hostname.Normalize(string(x.req.client.host))
 		for _, p := range all.paths {
-			if hostname.Matches(p.host, host) && x.req.reaches(p.set) {
+			if p.matchesHost(x.req.client.host) && x.req.reaches(p.set) {
 				candidates = append(candidates, p.set)
 			}
 		}

@@ -149,7 +149,7 @@ func (r *request) frames() *signin.FrameSettings {
 		return own
 	}
 	for _, p := range r.set.applications.paths {
-		if f := p.set.frames(); f != nil && hostname.Matches(p.host, hostname.Normalize(string(r.client.host))) {
+		if f := p.set.frames(); f != nil && p.matchesHost(r.client.host) {
 			own = own.With(f)
 		}
 	}

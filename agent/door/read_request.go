@@ -151,6 +151,8 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 		r.refused = page.NotReady
 	case r.target == toPortal:
 		r.refused = d.identifyUser(r)
+	case r.mayLeaveEnginePrefix():
+		r.refused = page.AmbiguousURL
 	case r.set.PassPreflights && r.set.private() && r.isPreflight():
 		r.preflight, r.needsSlowPath = true, true
 	default:

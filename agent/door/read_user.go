@@ -392,6 +392,7 @@ func (r *request) pagesSignIn() *signin.Settings {
 // Programs cannot sign in interactively. Instead of a sign-in cookie they send a token, which engines never see:
 //
 //	Authorization: Bearer ushd_…   a user token issued by the cluster
+//	Authorization: Basic …         the same, as the password; see read_basic.go
 //	X-Usher-Token: ushd_…          the same, if the engine needs Authorization for itself
 //	Authorization: Bearer eyJ…     a signed token, if the site allows them and there is no sign-in cookie
 //
@@ -416,7 +417,7 @@ func bearerToken(value []byte) []byte {
 // readAuthorization remembers header i if it may hold a token, and reports whether the cluster issued that token. That includes the
 // tokens of the admin API, which laptops still send to a host after the console has left it.
 func (r *request) readAuthorization(i int) bool {
-	token := bearerToken(r.Value(i))
+	token := r.tokenIn(r.Value(i))
 	ours := bytes.HasPrefix(token, []byte(userTokenPrefix))
 	if ours || len(token) > 0 && r.tokenField == 0 {
 		r.tokenField = i + 1
@@ -433,7 +434,7 @@ func (d *Door) programOf(r *request, browser *knownPass) (*knownPass, *page.Prob
 	field := r.tokenField - 1
 	token, meant := r.Value(field), true
 	if !http1.EqualFold(r.Name(field), tokenFieldName) {
-		token = bearerToken(token)
+		token = r.tokenIn(token)
 		meant = bytes.HasPrefix(token, []byte(userTokenPrefix))
 	}
 	if !meant && browser != nil || r.signIn.Programs == nil {

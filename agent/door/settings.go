@@ -66,6 +66,8 @@ type Settings struct {
 	Guard     *GuardSettings   // method and rate limits; nil for none
 	Compress  bool             // gzip uncompressed responses for clients that accept it
 	Rewrite   *RewriteSettings // nil leaves response headers unchanged
+	// EnginePrefix is put in front of the path that engines get; see proxy_engineprefix.go. It has no final slash, and may be empty.
+	EnginePrefix string
 
 	Look branding.Look // branding of the door's own pages
 

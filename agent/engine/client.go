@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -180,7 +179,7 @@ const (
 	refusalRetryDelay = 10 * time.Millisecond
 )
 
-// Dial connects to the engine, taking at most 10 s. For https it uses TLS and verifies the certificate against the URL's host. The
+// Dial connects to the engine, taking at most 10 s. For https it uses TLS and verifies the certificate; see Trust. The
 // caller owns the connection.
 //
 // The outcome affects the engine's health. A refused connection is retried once after 10 ms; if that is refused too, the engine is
@@ -223,14 +222,14 @@ func (e *Engine) openSocket(ctx context.Context) (net.Conn, error) {
 	if e.tls == nil {
 		return conn, nil
 	}
-	tc := tls.Client(rawio.NewConn(conn), e.tls)
-	if err := tc.HandshakeContext(ctx); err != nil {
+	tc, chains, err := e.trust.Handshake(ctx, rawio.NewConn(conn), e.tls)
+	if err != nil {
 		_ = conn.Close() // Closing tc would try to send an alert.
 		return nil, fmt.Errorf("tls handshake with engine %s: %w", e.cfg.Name, ExplainHandshake(err, e.cfg.FromCluster))
 	}
 
 	e.mu.Lock()
-	e.certificateEnds = endsSoon(tc.ConnectionState().VerifiedChains, e.now())
+	e.certificateEnds = endsSoon(chains, e.now())
 	e.mu.Unlock()
 	return tc, nil
 }
@@ -257,7 +256,7 @@ func endsSoon(chains [][]*x509.Certificate, now time.Time) (ends time.Time) {
 func ExplainHandshake(err error, fromCluster bool) error {
 	switch mismatch, otherName := errors.AsType[x509.HostnameError](err); {
 	case otherName && len(mismatch.Certificate.DNSNames)+len(mismatch.Certificate.IPAddresses) == 0:
-		return fmt.Errorf("%w; give the server a certificate with a subject alternative name", err)
+		return fmt.Errorf("%w; give this certificate itself to --engine-ca, or give the server one with a subject alternative name", err)
 	case otherName && fromCluster:
 		return fmt.Errorf("%w; to expect one of its names, give its application --engine-tls-name", err)
 	case otherName:

@@ -114,7 +114,7 @@ func TestTLSEngineNeedsTrustedCertificateWithExpectedName(t *testing.T) {
 				cfg, err := ParseFlag("fake=https://engine.test:3838")
 				testkit.OK(t, err)
 				cfg.TLSName = tc.expected
-				e, err := New(cfg, Options{Roots: pool, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+				e, err := New(cfg, Options{Trust: Trust{Roots: pool}, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 					return f.host.DialContext(ctx, network, fakeAddr)
 				}})
 				testkit.OK(t, err)

@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"crypto/x509"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"net"
@@ -34,7 +32,8 @@ type Config struct {
 	Name string
 
 	// URL consists only of a scheme and host:port. The scheme is http or https, or h2c or h2 for engines that support only HTTP/2.
-	// ParseFlag leaves it nil for the built-in engine; the code that starts that engine fills it in.
+	// ParseFlag leaves it nil for the built-in engine; the code that starts that engine fills it in. For a library, see
+	// NamesLibrary.
 	URL *url.URL
 
 	// Builtin reports that the agent itself runs this engine.
@@ -171,6 +170,8 @@ func checkURL(u *url.URL) (*url.URL, error) {
 		port = "80"
 	case "https", schemeH2:
 		port = "443"
+	case fsm.LibraryScheme:
+		return parseLibraryURL(u.String())
 	default:
 		return nil, fmt.Errorf("URL scheme %q: use http or https, or h2c or h2 for an engine that supports only HTTP/2", u.Scheme)
 	}
@@ -180,7 +181,8 @@ func checkURL(u *url.URL) (*url.URL, error) {
 	case u.Opaque != "" || u.Hostname() == "":
 		return nil, errors.New("the URL has no host")
 	case u.Path != "" && u.Path != "/":
-		return nil, fmt.Errorf("URL path %q: give host and port only; requests are forwarded with their original path", u.Path)
+		return nil, fmt.Errorf("URL path %q: give host and port only, and put the path into the application's setting %s", u.Path,
+			fsm.DoorEnginePrefix)
 	case u.RawQuery != "" || u.ForceQuery || u.Fragment != "":
 		return nil, errors.New("the URL must not contain a query or fragment")
 	}
@@ -289,6 +291,9 @@ func ParseFlag(s string) (Config, error) {
 		}
 		return Config{Name: name, Builtin: true}, nil
 	}
+	if NamesLibrary(rest) {
+		return Config{}, fmt.Errorf("engine %q: only an application can serve a library; use usher application add --engine", s)
+	}
 	u, err := ParseURL(rest)
 	if err != nil {
 		return Config{}, fmt.Errorf("engine %q: %w", s, err)
@@ -305,13 +310,16 @@ const AppsPort = 3900
 // IsLoopback reports whether a URL names whichever machine uses it.
 func IsLoopback(u *url.URL) bool {
 	addr, err := netip.ParseAddr(u.Hostname())
-	return err == nil && addr.IsLoopback() || strings.EqualFold(u.Hostname(), "localhost")
+	return err == nil && addr.IsLoopback() || strings.EqualFold(u.Hostname(), "localhost") || u.Scheme == fsm.LibraryScheme
 }
 
 // ParseURL validates an engine's URL, and returns it with a port and without a path.
 func ParseURL(s string) (*url.URL, error) {
 	if s == "" {
 		return nil, errors.New(`give a URL such as http://127.0.0.1:3838, or "builtin"`)
+	}
+	if NamesLibrary(s) {
+		return parseLibraryURL(s)
 	}
 	if !strings.Contains(s, "://") {
 		return nil, fmt.Errorf(`it has no scheme: did you mean http://%s, or "builtin"?`, s)
@@ -327,11 +335,17 @@ func ParseURL(s string) (*url.URL, error) {
 	return checkURL(u)
 }
 
-// ServerOf returns the host and the port of an engine's URL, with one spelling for this machine. It returns "" if the URL is invalid.
+// ServerOf returns the host and the port of an engine's URL, with one spelling for this machine. For a library, it returns the URL
+// without the folder. It returns "" if the URL is invalid.
 func ServerOf(text string) string {
 	u, err := ParseURL(text)
 	if err != nil {
 		return ""
+	}
+
+	if u.Scheme == fsm.LibraryScheme {
+		library, _, _ := strings.Cut(u.String(), "/")
+		return library
 	}
 
 	host := strings.ToLower(u.Hostname())
@@ -373,20 +387,6 @@ func defaultName(u *url.URL) string {
 		host = "host"
 	}
 	return host + port
-}
-
-// ParseAuthorities reads the entries of the setting engine.certificate_authorities.
-func ParseAuthorities(all []string) (*x509.CertPool, error) {
-	pool := x509.NewCertPool()
-	for i, text := range all {
-		der, _ := base64.StdEncoding.DecodeString(text) // A part of a certificate fails below.
-		cert, err := x509.ParseCertificate(der)
-		if err != nil {
-			return nil, fmt.Errorf("entry %d is not a certificate in base64: give a file with usher application set --engine-ca", i+1)
-		}
-		pool.AddCert(cert)
-	}
-	return pool, nil
 }
 
 // SharedURLs returns the value of a.SharedURLs: the URLs that are not on loopback, unless the application ties them to one node.

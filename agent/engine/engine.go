@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -34,7 +33,7 @@ const (
 // Options are an Engine's dependencies.
 type Options struct {
 	Dial       DialFunc         // required; makes every connection
-	Roots      *x509.CertPool   // CAs for the certificate of an https engine; nil is the system's
+	Trust      Trust            // for the certificate of an https engine
 	Now        func() time.Time // nil means time.Now
 	Log        zerolog.Logger
 	Registerer prometheus.Registerer    // nil leaves the metrics unregistered
@@ -49,6 +48,7 @@ type Engine struct {
 	cfg     Config
 	dial    DialFunc
 	tls     *tls.Config // nil for http
+	trust   Trust
 	now     func() time.Time
 	log     zerolog.Logger
 	metrics *metrics
@@ -125,6 +125,7 @@ func New(cfg Config, o Options) (*Engine, error) {
 		cfg: cfg, dial: o.Dial, now: o.Now, metrics: m, timing: o.Timing, probeBy: cfg.Health, processes: o.Processes,
 		log:         o.Log.With().Str(logs.Engine, cfg.Name).Logger(),
 		products:    o.Products,
+		trust:       o.Trust,
 		changed:     make(chan struct{}, 1),
 		probeNow:    make(chan struct{}, 1),
 		changeQueue: changeQueue{wake: make(chan struct{}, 1), folders: map[string]*folderChanges{}},
@@ -136,7 +137,7 @@ func New(cfg Config, o Options) (*Engine, error) {
 	}
 	if cfg.URL.Scheme == "https" || cfg.URL.Scheme == schemeH2 {
 		e.tls = &tls.Config{
-			MinVersion: tls.VersionTLS12, RootCAs: o.Roots, ServerName: cmp.Or(cfg.TLSName, cfg.URL.Hostname()),
+			MinVersion: tls.VersionTLS12, ServerName: cmp.Or(cfg.TLSName, cfg.URL.Hostname()),
 			NextProtos: []string{"http/1.1"}, Time: o.Now,
 		}
 		if cfg.speaksHTTP2() {

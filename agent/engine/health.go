@@ -37,7 +37,7 @@ type healthState struct {
 	ignores  bool      // the last probe's connection timed out, as it also would if the engine's queue were full
 	watched  time.Time // when a connection was last found open during the silence
 	failing  time.Time // since when every probe has got a wrong response or a closed connection; zero if the last has not
-	died     time.Time // when a healthy engine last began to refuse connections
+	died     time.Time // when a healthy or busy engine last began to refuse connections
 	accepted time.Time // when the engine last accepted a connection
 	answered time.Time // when a probe last ended in time, whether it was good or bad
 	err      string    // why the last probe or dial failed; empty after a good probe
@@ -92,7 +92,9 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 		m.passes, m.err = 0, err
 		m.refusals = min(m.refusals+1, refusalsUntilDead)
 		if m.refusals == refusalsUntilDead {
-			if m.health == peer.Healthy {
+			// While a server stops gracefully, probes time out in its queue.
+			wasOnlyBusy := m.health == peer.Unhealthy && m.blocked && m.probed
+			if m.health == peer.Healthy || wasOnlyBusy {
 				m.died = now
 			}
 			m = m.withHealth(peer.Dead, now)

@@ -536,3 +536,21 @@ func TestProbeSendsConfiguredMethodPathAndHost(t *testing.T) {
 		wantHealth(t, e, peer.Healthy)
 	})
 }
+
+func TestEngineThatWasBusyBeforeItStoppedMayBeRestarting(t *testing.T) {
+	for name, tt := range map[string]struct {
+		before evidence
+		want   bool
+	}{"it was healthy": {sawGoodProbe, true}, "its probes were late": {sawLateProbe, true}, "it failed them": {sawBadProbe, false}} {
+		now, timing := time.Now(), DefaultTiming()
+		m := newHealthState(now)
+
+		// The probe that is in the queue when the server exits gets a closed connection.
+		for _, saw := range []evidence{sawGoodProbe, tt.before, tt.before, tt.before, sawBadProbe, sawRefusal, sawRefusal} {
+			m = m.next(saw, "", now, timing)
+		}
+		if got := m.restarting(now, timing); got != tt.want {
+			t.Errorf("%s: restarting = %t, want %t", name, got, tt.want)
+		}
+	}
+}

@@ -281,6 +281,12 @@ func (l *Libraries) replicaOf(id uint64) (*replica, error) {
 	return r, nil
 }
 
+// Check returns an error that wraps ErrNotHere unless this node's replica of a library is open.
+func (l *Libraries) Check(library uint64) error {
+	_, err := l.replicaOf(library)
+	return err
+}
+
 // Confirm applies an operator's decision about a folder. If the folder was refused because it seemed foreign or unmounted, Confirm
 // adopts it. If a mass deletion is awaiting confirmation, Confirm publishes it, or restores the files if putBack is set.
 func (l *Libraries) Confirm(library string, putBack bool) error {

@@ -98,6 +98,12 @@ func (l *Libraries) Open(ctx context.Context, library uint64, id fsm.Content, si
 	if f == nil {
 		return nil, ErrNotHere
 	}
+
+	file, err := f.Open(content.ID(id))
+	if err == nil {
+		return file, nil
+	}
+
 	if err := r.obtain(ctx, f, []want{{id: content.ID(id), size: size}}); err != nil {
 		return nil, err
 	}

@@ -93,7 +93,12 @@ func (a *Access) mayShareHost() bool {
 	for _, other := range a.v.Applications() {
 		for _, address := range other.Hosts {
 			host, _, hasPath := strings.Cut(address, "/")
-			overlaps := func(own string) bool { return glob.Matches(own, host) || glob.Matches(host, own) }
+			overlaps := func(own string) bool {
+				if own == fsm.AnyHost || host == fsm.AnyHost { // That matches no host which an application names.
+					return own == host
+				}
+				return glob.Matches(own, host) || glob.Matches(host, own)
+			}
 			isAtOwnHost := a.app == nil || other.Name == a.app.Name || slices.ContainsFunc(a.app.Hosts, overlaps)
 			if hasPath && isAtOwnHost {
 				return true

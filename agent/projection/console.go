@@ -73,8 +73,14 @@ func SignsInAtAnotherPort(v fsm.View, a *fsm.Application, tlsPort int) bool {
 // otherwise "".
 func PasswordHostOfApps(v fsm.View, a *fsm.Application) string {
 	host := signInOf(v.For(a), a).Host()
-	if !grant.UsesPasswordForm(v) || fsm.OwnerOf(v.Owners(), api.AppsLibrary) != a || host == v.ConsoleHost() || !certs.Matches(a.HostNames(), host) {
+	if !grant.UsesPasswordForm(v) || fsm.OwnerOf(v.Owners(), api.AppsLibrary) != a || !ServesHost(v, a, host) {
 		return ""
 	}
 	return host
+}
+
+// ServesHost reports whether an application other than the default one may get requests at a lowercase host.
+func ServesHost(v fsm.View, a *fsm.Application, host string) bool {
+	isOwn := certs.Matches(a.HostNames(), host) || a.HasAnyHost() && !v.IsNamed(host)
+	return host != "" && host != v.ConsoleHost() && isOwn
 }

@@ -80,10 +80,14 @@ func (p *Projection) applicationSettings(v fsm.View, a *fsm.Application) (*door.
 
 // applicationAddresses returns the settings that decide which requests are for an application, and with which path. v must be its view.
 func applicationAddresses(v fsm.View, a *fsm.Application) door.ApplicationSettings {
-	return door.ApplicationSettings{
+	out := door.ApplicationSettings{
 		Name: a.Name, Hosts: a.Hosts, StripPrefix: fsm.DoorStripPrefix.In(v), DocumentHosts: documentHosts(a),
 		RedirectRoot: fsm.DoorRedirectRoot.In(v),
 	}
+	if a.HasAnyHost() {
+		out.NamedHosts = v.NamedHosts()
+	}
+	return out
 }
 
 // compressionOff returns the header that turns off the compression of apps, if an operator has set door.compress to false. The default
@@ -112,7 +116,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 	}
 	s := &door.Settings{
 		User: userField(v, a), Identity: identityHeaders(fsm.DoorIdentityHeaders.In(v)),
-		Portal: portalSettings(v, a), Rewrite: rewriteSettings(v), Published: v.Published(a),
+		Portal: portalSettings(v, a), Rewrite: rewriteSettings(v), Published: v.Published(a), EnginePrefix: v.EnginePrefix(a),
 		HTTPS: v.HTTPS(a), HTTPSPending: v.HTTPSPending(a), HTTPSPort: int(fsm.DoorHTTPSPort.In(v)),
 		Session: door.SessionSettings{
 			Scope:            door.Scope(fsm.SessionScope.In(v)),
@@ -330,6 +334,7 @@ func validateSetting(key, value string) error {
 		checkDriverSetting(key, canon), branding.Check(key, canon), mail.CheckSetting(key, canon),
 		checkACMESetting(key, canon), checkEdgeSetting(key, canon), checkDNSSetting(key, canon), checkConsoleSetting(key, canon),
 		checkDocumentHostsSetting(key, canon), checkCertificateSetting(key, canon), checkURLHeaderSetting(key, canon),
+		checkEnginePrefixSetting(key, canon),
 	); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
@@ -442,6 +447,9 @@ func ValidateApplicationIn(v fsm.View, a *fsm.Application) error {
 			message := fmt.Sprintf("%.80q is a URL; specify only the host name, such as %.80s", host, name)
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: message}
 		}
+	}
+	if a.HasAnyHost() && v.FeatureLevel() < fsm.LevelAnyHost {
+		return needsLevel("the host *", fsm.LevelAnyHost)
 	}
 	if err := checkNotAtConsole(v, a); err != nil {
 		return err

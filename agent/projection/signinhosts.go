@@ -125,6 +125,7 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 				"usher cluster certificate add, or use a public host name and set %s or %s", host, fsm.ACMEAcceptTerms, fsm.ACMEDirectory))
 		}
 	}
+	out = append(out, p.anyHostProblems(v, a)...)
 	if p.certificate == nil && v.HTTPSPending(a) {
 		out = append(out, "users stay on plain HTTP until each host has a certificate")
 	}
@@ -136,6 +137,23 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 	if p.certificate == nil && SignInLacksHTTPS(v, a) {
 		out = append(out, "users cannot sign in: this node's door does not serve https for them (usher application set NAME --https, or "+
 			"--door-cert), and door.trusted_networks lists no proxy that could serve it instead")
+	}
+	return out
+}
+
+// anyHostProblems is the part of hostProblems about the host *.
+func (p *Projection) anyHostProblems(v fsm.View, a *fsm.Application) (out []string) {
+	if !a.HasAnyHost() {
+		return nil
+	}
+
+	host := signInOf(v, a).Host()
+	if signsIn(v) && host != "" && !ServesHost(v, a, host) {
+		out = append(out, fmt.Sprintf("users who sign in from the host * continue at %s, which is not this application's: give it its own %s",
+			host, signInURL))
+	}
+	if v.HTTPS(a) && p.certificate == nil && len(v.Certificates()) == 0 {
+		out = append(out, "browsers will refuse the host *, for which usher orders no certificate: add one with usher cluster certificate add")
 	}
 	return out
 }

@@ -1,12 +1,15 @@
 package console
 
 import (
+	"encoding/base64"
+	"encoding/pem"
 	"maps"
 	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -132,10 +135,12 @@ func applicationDialog(v *request) (q *dialog, err error) {
 	}
 	q.Fields = append(q.Fields, field{
 		Name: "hosts", Label: v.T("Hosts"), Value: strings.Join(a.Hosts, ", "), Hint: "wiki.example.com", Required: true,
-		Help: v.T("Host names, separated by commas. *.example.com matches all subdomains, and example.com/wiki/ only that path."),
+		Help: v.T("Host names, separated by commas. *.example.com matches all subdomains, and example.com/wiki/ only that path.") + " " +
+			v.T("* matches every name and address that nothing else has."),
 	}, field{
 		Name: "urls", Label: v.T("Engine URL"), Value: strings.Join(a.EngineURLs, ", "), Hint: "http://127.0.0.1:3000",
-		Help: v.T("Where the application listens on each node, or on a server without an agent. Separate several URLs with commas."),
+		Help: v.T("Where the application listens on each node, or on a server without an agent. Separate several URLs with commas.") + " " +
+			v.T("library:NAME or library:NAME/FOLDER serves the files of a library."),
 	})
 	q.Fields = slices.Concat(q.Fields, v.httpsFields(a), shortcuts, v.engineFields(a), v.headerFields(a))
 	return q, nil
@@ -188,6 +193,10 @@ func (v *request) headerFields(a api.Application) []field {
 			Name: "answer", Label: v.T("Response header overrides"), Kind: "area", Rows: 2, Value: headerLines(a.AnswerHeaders),
 			Help: v.T("Same format as above. Anyone with the viewer role can read these values."),
 		},
+		{
+			Name: "trusted", Label: v.T("Trusted certificates"), Kind: "area", Rows: 2, Value: trustedText(a.Settings[trustedKey]),
+			Help: v.T("For HTTPS engine URLs, in PEM format: the certificate of their CA, or their own if it is self-signed."),
+		},
 		{Name: "seats", Label: v.T("Sessions use license seats"), Kind: "check", Value: checked(a.Seats)},
 		{Kind: "end"},
 	}
@@ -235,11 +244,44 @@ func (v *request) applicationSpec(was api.ApplicationSpec, form url.Values) (spe
 		delete(spec.Settings, https)
 	}
 	presets.Move(was, &spec, form.Get("preset"))
+	if err := v.applyTrusted(spec.Settings, form); err != nil {
+		return spec, err
+	}
 	if spec.RequestHeaders, err = headers(v, form, "request"); err != nil {
 		return spec, err
 	}
 	spec.AnswerHeaders, err = headers(v, form, "answer")
 	return spec, err
+}
+
+const trustedKey = string(fsm.EngineCertificateAuthorities)
+
+// trustedText returns a value of engine.certificate_authorities in PEM format.
+func trustedText(value string) string {
+	var out []byte
+	for _, entry := range words(value) {
+		der, _ := base64.StdEncoding.DecodeString(entry) // The setting has been validated.
+		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+	}
+	return string(out)
+}
+
+// applyTrusted is the reverse of trustedText. An empty field leaves an empty override of the cluster's setting alone.
+func (v *request) applyTrusted(settings map[string]string, form url.Values) error {
+	text := strings.TrimSpace(form.Get("trusted"))
+	if text == "" {
+		if settings[trustedKey] != "" {
+			delete(settings, trustedKey)
+		}
+		return nil
+	}
+
+	value, err := engine.FormatAuthorities([]byte(text))
+	if err != nil {
+		return &fieldError{"trusted", v.T("Enter certificates in PEM format, at most 12 KiB.")}
+	}
+	settings[trustedKey] = value
+	return nil
 }
 
 // headers parses a form field that contains one "Name: value" header per line.

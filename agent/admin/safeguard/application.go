@@ -73,6 +73,29 @@ func (t Trial) publicApps() []api.Caution {
 	return question(t.T("anyone who reaches the doors can use %s until you set up sign-in (usher provider --help)", a.Name))
 }
 
+// hiddenDefault refuses to give an application every host while the default application, which has them so far, has engines.
+func (t Trial) hiddenDefault() *Refusal {
+	for _, a := range t.After.Applications() {
+		isNew := slices.Contains(a.Hosts, fsm.AnyHost) && !slices.Contains(orZero(t.Before.Application(a.Name)).Hosts, fsm.AnyHost)
+		if !isNew || t.IsRestore {
+			continue
+		}
+
+		// The nodes still list the engines whose URLs this change drops.
+		engines := slices.DeleteFunc(grant.Engines(t.After), func(name string) bool {
+			return fsm.OwnerOf(t.After.Owners(), name) != nil || fsm.OwnerOf(t.Before.Applications(), name).EngineURL(name) != ""
+		})
+		if len(engines) > 0 {
+			return &Refusal{
+				Section: "applications", Name: a.Name, IsConflict: true,
+				Text: "the host * is ambiguous, because application default serves the same hosts with the engines " + excerpt.List(engines, 5, ", "),
+				Next: "name a host or a prefix, or give those engines to an application",
+			}
+		}
+	}
+	return nil
+}
+
 // RemovedEngines asks before applications stop defining engines that have sessions. nodes is the cluster before the change.
 func (t Trial) RemovedEngines(nodes []api.Node) []api.Caution {
 	sessions := 0

@@ -2,6 +2,7 @@ package safeguard
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -55,12 +56,26 @@ func haveServer(v fsm.View, url string, all ...*fsm.Application) bool {
 		return false
 	}
 
+	// Neither a library's folder nor door.engine_prefix lets users out, so applications in separate ones have nothing in common.
+	for _, a := range all[1:] {
+		first, other := folderOf(v, all[0]), folderOf(v, a)
+		if !strings.HasPrefix(first, other) && !strings.HasPrefix(other, first) {
+			return false
+		}
+	}
+
 	// On loopback, each node has its own server.
 	u, err := engine.ParseURL(url)
 	runsAll := func(n *fsm.Node) bool {
 		return !slices.ContainsFunc(all, func(a *fsm.Application) bool { return !a.Selects(n) })
 	}
 	return err == nil && (!engine.IsLoopback(u) || slices.ContainsFunc(v.Nodes(), runsAll))
+}
+
+// folderOf returns the part of its server or library to which an application is confined, in lowercase and between slashes.
+func folderOf(v fsm.View, a *fsm.Application) string {
+	_, folder := a.Library()
+	return strings.ToLower(v.EnginePrefix(a) + "/" + folder) // Some servers ignore case.
 }
 
 // newBypasses returns the bypasses that the change creates: as widenings if they open a protected server, and as warnings if a restriction

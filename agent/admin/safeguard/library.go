@@ -73,6 +73,12 @@ func (t Trial) useOf(l *fsm.Library) (why, next string) {
 		return "it holds the data of these apps: " + excerpt.List(names, 5, ", "), "first remove each with usher app remove"
 	}
 
+	for _, a := range t.After.Applications() {
+		if name, _ := a.Library(); name == l.Name {
+			return "application " + a.Name + " serves its files", "remove the application first, or change its --engine"
+		}
+	}
+
 	for _, task := range t.After.Tasks() {
 		files := orZero(t.After.TaskFiles(task.Name))
 		switch {

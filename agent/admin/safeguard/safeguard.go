@@ -43,7 +43,9 @@ func (r *Refusal) Error() string { return r.Text }
 
 // Refusal returns the first reason to forbid the change, or nil.
 func (t Trial) Refusal() *Refusal {
-	for _, rule := range []func() *Refusal{t.uselessGrant, t.usedLibrary, t.endOfReplication, t.usedLocalProvider, t.omittedHTTPS} {
+	for _, rule := range []func() *Refusal{
+		t.uselessGrant, t.usedLibrary, t.endOfReplication, t.usedLocalProvider, t.omittedHTTPS, t.hiddenDefault, t.unfitLibrary,
+	} {
 		if refusal := rule(); refusal != nil {
 			return refusal
 		}
@@ -87,7 +89,7 @@ func (t Trial) Verdict() (out Verdict) {
 
 	opened, missed := t.newBypasses()
 	out.Add(slices.Concat(t.firstGrants(), t.newRoots(), t.unreachableSignIns(), t.publicApps(), t.providerSwitch(), t.unknownSignInHost(),
-		t.staleSignInHost(), t.uselessRules(), missed, t.inheritedAccess())...)
+		t.staleSignInHost(), t.uselessRules(), missed, t.inheritedAccess(), t.servedLibraries())...)
 	out.Widenings = slices.DeleteFunc(append(grant.Widened(t.Before, t.After), opened...), t.givesRole)
 	return out
 }

@@ -57,7 +57,7 @@ func (r EngineReviewer) Judge(c *rest.Call, trial safeguard.Trial, out *safeguar
 
 	var gaining []string
 	rivals := map[string][]string{}
-	for _, t := range r.tryAll(c, before, after, changed) {
+	for _, t := range r.tryAll(c, trial, changed) {
 		if t.refusal != "" {
 			return rest.Invalid(t.refusal, "nothing was changed; correct the URL, or select other nodes")
 		}
@@ -110,12 +110,13 @@ func sameNodes(before, after fsm.View, old, a *fsm.Application) bool {
 }
 
 // tryAll returns the trials of the nodes that some applications select, sorted by the nodes' names.
-func (r EngineReviewer) tryAll(c *rest.Call, before, after fsm.View, applications []*fsm.Application) []*nodeTrial {
+func (r EngineReviewer) tryAll(c *rest.Call, trial safeguard.Trial, applications []*fsm.Application) []*nodeTrial {
+	before, after := trial.Before, trial.After
 	trials := map[api.Ref]*nodeTrial{}
 	for _, n := range after.Nodes() {
 		t, ref := &nodeTrial{node: n, trust: map[int]rpc.EngineTrust{}, rivals: map[string][]string{}}, api.Ref{ID: n.ID, Name: n.Name}
 		for _, a := range applications {
-			for i := 0; i < len(a.EngineURLs) && a.Selects(n); i++ {
+			for i := 0; i < len(a.EngineURLs) && a.RunsOn(n, trial.Library); i++ {
 				// Earlier releases have accepted the other URLs whatever their certificates were.
 				trust := trustOf(after, a, a.EngineNames[i])
 				if a.Shares(trust.Engine) || len(trust.Authorities)+len(trust.Names) > 0 {
@@ -208,7 +209,7 @@ func unreachable(before, after fsm.View, a *fsm.Application, checks []api.Engine
 		}
 		switch {
 		case len(problems) == 0:
-			return fmt.Sprintf("no node would run the engines of application %s: none has its tags, or those selected have "+
+			return fmt.Sprintf("no node would run the engines of application %s: none has its tags or its library's, or those selected have "+
 				"--engine none or --engine-ignore-cluster", a.Name)
 		case slices.Contains(problems, ""), old != nil && slices.Contains(old.EngineURLs, url) && sameWay(before, after, old, a):
 		default:

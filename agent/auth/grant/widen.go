@@ -104,6 +104,7 @@ func applicationLimits() []limit {
 		{"door.allow_networks", moreNetworks, nil},
 		{"door.methods", func(before, after []string) bool { return len(before) > 0 && (len(after) == 0 || gains(before, after)) }, nil},
 		{"door.websocket_origins", gainsUnlessAll, nil},
+		{"door.engine_prefix", leavesPath, nil},
 		{"door.pass_preflights", becomes("true"), func(p policy) bool { return p.needsUser() || p.granted() }},
 		// Removing a trusted network can widen access too: the users behind that proxy then have the proxy's address, which
 		// door.allow_networks may allow.
@@ -133,6 +134,12 @@ func Restricts(key string) bool {
 
 func gains(before, after []string) bool {
 	return slices.ContainsFunc(after, func(s string) bool { return !slices.Contains(before, s) })
+}
+
+// leavesPath reports whether a setting that has named a path no longer names that one, or one below it.
+func leavesPath(before, after []string) bool {
+	folder := func(path []string) string { return strings.TrimSuffix(strings.Join(path, ""), "/") + "/" }
+	return !strings.HasPrefix(folder(after), folder(before))
 }
 
 func gainsUnlessAll(before, after []string) bool {

@@ -115,12 +115,12 @@ func (g *Guard) dial(ctx context.Context, network, addr string, known *knownName
 	if err != nil {
 		return nil, err
 	}
-	known.sort(good, port)
+	known.sort(good, host, port)
 
 	var first error
 	for i, a := range good {
 		c, err := g.try(ctx, net.JoinHostPort(a, port), len(good)-i)
-		known.note(net.JoinHostPort(a, port), err)
+		known.note(host, a, port, err)
 		if err == nil {
 			return c, nil
 		}

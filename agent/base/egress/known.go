@@ -33,22 +33,27 @@ type knownNames struct {
 	servers resolver
 	last    sync.Map // a []string for each name
 	silent  sync.Map // for each address and port, the time.Time when a dial last got no response
+	used    sync.Map // for each name and port, the address that has last accepted a connection
 }
 
 // avoidFor is how long an address that has not responded is tried last.
 const avoidFor = time.Minute
 
-// sort orders addresses alike on all nodes, except that those which have recently not responded come last. It keeps the resolver's choice
-// of the family, which depends on this machine's routes. It does nothing if k is nil.
-func (k *knownNames) sort(addrs []string, port string) {
+// sort puts the address first that was last used, because its machine has the users' work. It orders the others alike on all nodes, except
+// that those which have recently not responded come last. It keeps the resolver's choice of the family, which depends on this machine's
+// routes. It does nothing if k is nil.
+func (k *knownNames) sort(addrs []string, host, port string) {
 	if k == nil {
 		return
 	}
 
 	prefers4 := netip.MustParseAddr(addrs[0]).Is4()
+	used, _ := k.used.Load(net.JoinHostPort(host, port))
 	rank := func(text string) (n int) {
 		if at, ok := k.silent.Load(net.JoinHostPort(text, port)); ok && time.Since(at.(time.Time)) < avoidFor {
 			n = 2
+		} else if text == used {
+			return -1
 		}
 		if netip.MustParseAddr(text).Is4() != prefers4 {
 			n++
@@ -58,15 +63,23 @@ func (k *knownNames) sort(addrs []string, port string) {
 	slices.SortFunc(addrs, func(a, b string) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a, b)) })
 }
 
-// note records the result of a dial. It does nothing if k is nil.
-func (k *knownNames) note(addr string, err error) {
+// note records the result of a dial to one of a name's addresses. It does nothing if k is nil.
+func (k *knownNames) note(host, addr, port string, err error) {
 	switch {
 	case k == nil:
 	case err == nil:
-		k.silent.Delete(addr)
+		k.silent.Delete(net.JoinHostPort(addr, port))
+		k.used.Store(net.JoinHostPort(host, port), addr)
 	case os.IsTimeout(err) || Unreachable(err):
-		k.silent.Store(addr, time.Now())
+		k.silent.Store(net.JoinHostPort(addr, port), time.Now())
 	}
+}
+
+// KnownRivals returns the Rivals among the addresses that DialKnown has last found for a name.
+func (g *Guard) KnownRivals(host string) []string {
+	last, _ := g.known.last.Load(host)
+	found, _ := last.([]string)
+	return Rivals(found)
 }
 
 // Rivals returns the sorted addresses of a name that probably belong to different machines: several in one family, other than loopback.

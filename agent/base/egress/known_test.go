@@ -97,8 +97,27 @@ func TestEngineKeepsOneAddressAndTriesASilentOneLast(t *testing.T) {
 		want("while its address is silent", g.DialKnown, first, second, second)
 		network.silent = ""
 		time.Sleep(avoidFor)
-		want("a minute later", g.DialKnown, first, first)
+		want("a minute later, because its users have moved", g.DialKnown, second, second)
 	})
+}
+
+func TestEngineKeepsItsAddressForAsLongAsItsNameHasIt(t *testing.T) {
+	network := &scriptedNames{}
+	g := New(network)
+	for _, step := range []struct{ found, want, rivals string }{
+		{"10.0.0.23", "10.0.0.23:80", ""},
+		{"10.0.0.22 10.0.0.23", "10.0.0.23:80", "10.0.0.22 10.0.0.23"},
+		{"10.0.0.22", "10.0.0.22:80", ""},
+		{"10.0.0.21 10.0.0.22", "10.0.0.22:80", "10.0.0.21 10.0.0.22"},
+	} {
+		network.lookup = func(context.Context) ([]string, error) { return strings.Fields(step.found), nil }
+		_, err := g.DialKnown(t.Context(), "tcp", "engine:80")
+
+		rivals := strings.Join(g.KnownRivals("engine"), " ")
+		if err != nil || network.dialed != step.want || rivals != step.rivals {
+			t.Errorf("with %s: dialed %s, %v, with the rivals %q; want %s and %q", step.found, network.dialed, err, rivals, step.want, step.rivals)
+		}
+	}
 }
 
 func TestOnlySeveralRemoteAddressesOfOneFamilyAreRivals(t *testing.T) {

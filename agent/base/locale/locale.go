@@ -222,7 +222,7 @@ func germanParts() []map[string]string {
 	return []map[string]string{german(), germanPortal(), germanHome(), germanDoor(), germanProblems(), germanApps(), germanConsole(),
 		germanConsoleNodes(), germanConsoleReceivers(), germanConsoleTasks(), germanConsoleUsers(), germanConsoleSettings(),
 		germanConsoleApp(), germanConsoleAudit(), germanConsoleSafeguards(), germanPasswords(), germanRoot(), germanEndings(),
-		germanCautions()}
+		germanCautions(), germanSites()}
 }
 
 func joined(parts []map[string]string) map[string]string {

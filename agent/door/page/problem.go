@@ -32,6 +32,7 @@ type Problem struct {
 	Reason string // the cause, for operators only; "" if Title states it
 
 	OffersSessions bool // it may help to end another of the user's sessions, so the page links to them
+	OffersBasic    bool // with 401: the client may send a user token as the password of Basic authentication
 	EnginesDown    bool // with NoEngine: an engine is dead or unhealthy, and so may be restarting
 }
 
@@ -265,6 +266,9 @@ func (p *Problem) Write(w http.ResponseWriter, r *http.Request, id string, m Ren
 		h.Set("WWW-Authenticate", `Bearer error="invalid_token"`)
 	case p.Status == http.StatusUnauthorized:
 		h.Set("WWW-Authenticate", "Bearer")
+		if p.OffersBasic {
+			h.Add("WWW-Authenticate", `Basic realm="usher"`)
+		}
 	case p == WebSocketVersion: // RFC 6455 4.4 and RFC 9110 15.5.22
 		h.Set("Sec-WebSocket-Version", "13")
 		h.Set("Upgrade", "websocket")

@@ -20,10 +20,11 @@ type Probed interface {
 	AwaitProbe(ctx context.Context) (status int, isSent bool)
 }
 
-// IsBroken reports whether the engine accepts connections, but has been failing its probes for long.
-func (e *LocalEngine) IsBroken() bool {
+// WasBroken reports whether the engine accepts connections, but had already been failing its probes for long some time ago, when a
+// request was sent. Only then is that request not the cause of its failure. In every other case, the engine may have died on it.
+func (e *LocalEngine) WasBroken(ago time.Duration) bool {
 	probed, canTell := e.Engine.(Probed)
-	return canTell && probed.FailingFor() >= max(BrokenAfter, e.limits(e.Name()).FailAfter)
+	return canTell && probed.FailingFor()-ago >= max(BrokenAfter, e.limits(e.Name()).FailAfter)
 }
 
 // DropBroken drops a session on a broken engine, so that it can continue elsewhere. It returns false if the session has a WebSocket

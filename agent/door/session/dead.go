@@ -43,6 +43,11 @@ func (o *Owner) DropDead(hasAlternative func(*LocalEngine) bool) {
 			continue
 		}
 
+		// A server that has stopped listening may wait for its idle connections before it exits and restarts, as Node.js does.
+		if e.Responds() {
+			e.Pool.CloseIdle()
+		}
+
 		// Without an alternative, even lost connections stay, because the network may return (ADR 0107).
 		cutsLost := lost != nil && e.isSilent() && hasAlternative(e)
 		if cutsLost {

@@ -111,7 +111,6 @@ func longer(a, b time.Duration) time.Duration {
 func (o *Owner) Expire(now time.Time) {
 	o.dropRerouted()
 	o.disconnect(o.table.sweep(now.UnixNano(), o.cfg.Limits))
-	o.expireRemoved()
 	o.countRerouted()
 }
 

@@ -95,8 +95,6 @@ type Owner struct {
 
 	incomplete atomic.Bool // see SetIncomplete
 
-	lastRoutes routes.Table // as of the last call of Expire, which alone uses it
-
 	cfg     Config
 	closing closingSessions
 	holds   sync.Map // maps each held *Session to a channel that is closed when the hold ends
@@ -334,12 +332,14 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 	limit, hosted := 0, o.hosted(e, c)
 	// Check the engine's state and limit, except for an adopted session, which the engine already has, and a hosted guest.
 	if !c.adopts() && !hosted {
-		// Two refusals are waived. A busy engine accepts the session, because a door chooses it only as a last resort. So does a draining
-		// node that is the document's home, because no other node may serve the document.
+		// Three refusals are waived. A busy engine accepts the session, because a door chooses it only as a last resort. So does a draining
+		// node that is the document's home, because no other node may serve the document. A request that was queued before a restart
+		// cannot move either, so it does not wait for the probes to pass.
 		reason := o.closed(e, c.Trace)
 		onlyBusy := reason == RefusedUnhealthy && e.Busy()
 		drainingHome := reason == RefusedDraining && c.AtHome
-		if reason != "" && !onlyBusy && !drainingHome {
+		wasQueued := reason == RefusedUnhealthy && c.WasClosed
+		if reason != "" && !onlyBusy && !drainingHome && !wasQueued {
 			return nil, Refuse(reason)
 		}
 		// A full engine still takes a monitor that needs no seat, and a returning user, whose work it holds anyway.

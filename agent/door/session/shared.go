@@ -128,13 +128,5 @@ func (o *Owner) expireDropped(e *LocalEngine) {
 	o.traces.Expire(e.Name(), inUse)
 }
 
-// expireRemoved does the same for the shared engines that have been removed since the last call. Their names may be used again.
-func (o *Owner) expireRemoved() {
-	shared := o.routes()
-	for name := range o.lastRoutes {
-		if !shared.Has(name) && o.Engines()[name] == nil {
-			o.traces.Expire(name, nil)
-		}
-	}
-	o.lastRoutes = shared
-}
+// ExpireRemoved does the same for a shared engine that its application no longer has. The name may be used again at once.
+func (o *Owner) ExpireRemoved(engine string) { o.traces.Expire(engine, nil) }

@@ -37,7 +37,7 @@ func clusterEngines(v fsm.View, self peer.ID, cfg config.Config, own []engine.Co
 	slices.SortStableFunc(all, func(a, b *fsm.Application) int { return cmp.Compare(a.Created, b.Created) })
 	for _, a := range all {
 		for _, name := range a.EngineNames {
-			if !a.Selects(row) || slices.ContainsFunc(own, func(e engine.Config) bool { return e.Name == name }) {
+			if !a.RunsOn(row, v.Library) || slices.ContainsFunc(own, func(e engine.Config) bool { return e.Name == name }) {
 				continue
 			}
 			switch u, err := engine.ParseURL(a.EngineURL(name)); {
@@ -191,6 +191,9 @@ func (s *Set) Try(ctx context.Context, cfg config.Config, urls []string, trust m
 				out[i] = Trial{Problem: s.options.Node.Name() + ": " + err.Error(), Refused: true}
 				return
 			}
+			if engine.NamesLibrary(text) { // The node gets its replica only after the change.
+				return
+			}
 			out[i] = s.tryEngine(ctx, cfg, u, trust[i])
 			found, _ := s.options.Network.LookupHost(ctx, u.Hostname()) // The dial has reported any failure.
 			out[i].Rivals = egress.Rivals(found)
@@ -211,11 +214,10 @@ func (s *Set) verify(ctx context.Context, cfg config.Config, conn net.Conn, host
 	if err := spec.applyApplication(cfg, trust); err != nil {
 		return err
 	}
-	client := tls.Client(conn, &tls.Config{
-		MinVersion: tls.VersionTLS12, RootCAs: cmp.Or(spec.applicationRoots, roots), ServerName: cmp.Or(spec.TLSName, host),
-		Time: s.options.Node.Now,
+	_, _, err = cmp.Or(spec.applicationRoots, roots).Handshake(ctx, conn, &tls.Config{
+		MinVersion: tls.VersionTLS12, ServerName: cmp.Or(spec.TLSName, host), Time: s.options.Node.Now,
 	})
-	return engine.ExplainHandshake(client.HandshakeContext(ctx), true)
+	return engine.ExplainHandshake(err, true)
 }
 
 func (s *Set) tryEngine(ctx context.Context, cfg config.Config, u *url.URL, trust *Trust) Trial {

@@ -39,17 +39,23 @@ type Options struct {
 
 	// OwnAddresses returns the addresses of the agent's TCP listeners, by their descriptions. No application may define an engine there.
 	OwnAddresses func() map[string]netip.AddrPort
+	// Rivals returns the addresses that Dial has last found for a name, if they seem to be several machines.
+	Rivals func(host string) []string
 	// IsSpare reports whether an engine is shared, and has another owner than this node.
 	IsSpare func(engine string) bool
 	// LibraryFolder returns the path of a library's folder on this node.
 	LibraryFolder func(cfg config.Config, library string) string
+	// Replicas returns this node's replicas of libraries. It is called only after Engine.Start.
+	Replicas func() Replicas
 }
 
 // Engine is an external engine that this node forwards to, or a built-in one that it runs itself.
 type Engine struct {
 	*engine.Engine
 	spec    engineSpec
-	builtin *builtinServer       // nil for an external engine
+	options *Options
+	builtin *builtinServer       // nil unless it is the built-in engine for documents
+	library *libraryServer       // nil unless it serves a library
 	metrics *prometheus.Registry // separate, so that a replacement can be prepared under the same name
 	handle  *Handle              // set by Set.Commit
 	running *group.Group         // set by Start
@@ -67,21 +73,24 @@ type builtinServer struct {
 // open creates an engine. It does not start its health checks.
 func (s *Set) open(ctx context.Context, cfg config.Config, spec engineSpec) (e *Engine, err error) {
 	o := s.options
-	e = &Engine{spec: spec, metrics: prometheus.NewRegistry()}
+	e = &Engine{spec: spec, options: &s.options, metrics: prometheus.NewRegistry()}
 	o.Registerer = e.metrics
 	if spec.FromCluster {
 		o.Dial = s.dialClusterEngine
 	}
-	if spec.Builtin {
+	if spec.servesLibrary() {
+		e.library = newLibraryServer(e.options, spec.Config)
+		o.Dial = e.library.dial
+	} else if spec.Builtin {
 		if e.builtin, err = openBuiltin(ctx, cfg, o, spec.Name); err != nil {
 			return nil, err
 		}
 		spec.URL = &url.URL{Scheme: "http", Host: e.builtin.ln.Addr().String()}
 	}
 	e.Engine, err = engine.New(spec.Config, engine.Options{
-		Dial: o.Dial, Roots: cmp.Or(spec.applicationRoots, spec.roots), Now: o.Node.Now, Log: logs.For(o.Node.Log, "engine"),
+		Dial: o.Dial, Trust: cmp.Or(spec.applicationRoots, spec.roots), Now: o.Node.Now, Log: logs.For(o.Node.Log, "engine"),
 		Registerer: e.metrics, Processes: o.Processes, IsSpare: func() bool { return o.IsSpare(spec.Name) },
-		Products: qlikDrivers(spec.qlik, spec.Config, spec.roots, o),
+		Products: qlikDrivers(spec.qlik, spec.Config, spec.roots.Roots, o),
 	})
 	if err != nil {
 		return nil, errors.Join(config.Permanent(err), e.close())
@@ -126,8 +135,14 @@ func (e *Engine) Start(parent *group.Group, watch func(context.Context, *engine.
 			return nil
 		})
 	}
-	g.Go("probes", e.Run)
+	g.Go("probes", func(ctx context.Context) error {
+		if e.library != nil {
+			e.library.awaitReplica(ctx)
+		}
+		return e.Run(ctx)
+	})
 	g.Go("changed files", e.RunChanges)
+	g.Go("addresses", e.watchAddresses)
 	g.Go("health", func(ctx context.Context) error { return watch(ctx, e.Engine) })
 	parent.Go("engine "+e.Name(), func(context.Context) error { <-g.Context().Done(); return g.Stop() })
 }
@@ -136,6 +151,9 @@ func (e *Engine) Start(parent *group.Group, watch func(context.Context, *engine.
 func (e *Engine) close() error {
 	if e.running != nil {
 		_ = e.running.Stop() // the parent group reports a failure
+	}
+	if e.library != nil {
+		e.library.close()
 	}
 	if e.builtin == nil {
 		return nil

@@ -18,12 +18,12 @@ import (
 // engineSpec holds everything in the node's configuration that affects one engine.
 type engineSpec struct {
 	engine.Config
-	roots     *x509.CertPool
+	roots     engine.Trust
 	qlik      config.Qlik
 	documents string
 
 	// applicationRoots replaces roots, except for Qlik's credentials, which go only where the node's own CAs allow.
-	applicationRoots *x509.CertPool
+	applicationRoots engine.Trust
 }
 
 func (s engineSpec) equal(o engineSpec) bool {
@@ -65,7 +65,10 @@ func engineSpecs(cfg config.Config, v fsm.View, self peer.ID) (specs []engineSpe
 		// A built-in engine loses its sessions if its spec changes, so the spec omits the settings that do not affect it.
 		if s.Builtin {
 			s.Health, s.OwnHealth = engine.Probe{Kind: engine.ProbeHTTP, Path: "/healthz"}, true
-			s.roots, s.Process, s.TLSName, s.qlik, s.documents = nil, "", "", config.Qlik{}, cfg.Engine.Documents
+			s.roots, s.Process, s.TLSName, s.qlik, s.documents = engine.Trust{}, "", "", config.Qlik{}, cfg.Engine.Documents
+		}
+		if s.servesLibrary() {
+			s = librarySpec(ec)
 		}
 		specs = append(specs, s)
 	}
@@ -99,7 +102,8 @@ func (s *engineSpec) applyApplication(cfg config.Config, trust Trust) error {
 	}
 	s.Process, s.TLSName = processes[s.Name], cmp.Or(ofApplication[s.Name], ofNode[s.Name])
 	if len(trust.Authorities) > 0 {
-		s.applicationRoots, err = engine.ParseAuthorities(trust.Authorities)
+		s.applicationRoots.Given, err = engine.ParseAuthorities(trust.Authorities)
+		s.applicationRoots.Roots = s.applicationRoots.Given
 	}
 	return err
 }
@@ -107,15 +111,14 @@ func (s *engineSpec) applyApplication(cfg config.Config, trust Trust) error {
 // maxCAFile limits how many bytes are read from the --engine-ca file.
 const maxCAFile = 4 << 20
 
-// engineRoots returns the CAs trusted for engine certificates: the system's and those in file. If file is empty, it returns nil,
-// which selects the system's CAs.
-func engineRoots(file string) (*x509.CertPool, error) {
+// engineRoots returns the CAs trusted for engine certificates: the system's and those in file. file may be empty.
+func engineRoots(file string) (none engine.Trust, _ error) {
 	if file == "" {
-		return nil, nil //nolint:nilnil // see above
+		return none, nil
 	}
 	b, err := durable.ReadStart(file, maxCAFile)
 	if err != nil {
-		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %w", err)
+		return none, fmt.Errorf("CA certificates for engines (--engine-ca): %w", err)
 	}
 	pool, err := x509.SystemCertPool()
 	if err != nil { // The machine has no system CAs, so only those in the file are trusted.
@@ -123,9 +126,12 @@ func engineRoots(file string) (*x509.CertPool, error) {
 	}
 	text, _ := charset.Decode(b) // A damaged file has no text, and so no certificate.
 	if !pool.AppendCertsFromPEM([]byte(text)) {
-		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %s contains no certificate in PEM format", file)
+		return none, fmt.Errorf("CA certificates for engines (--engine-ca): %s contains no certificate in PEM format", file)
 	}
-	return pool, nil
+
+	given := x509.NewCertPool()
+	given.AppendCertsFromPEM([]byte(text))
+	return engine.Trust{Roots: pool, Given: given}, nil
 }
 
 // Configs parses the configured engines and their health checks.

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/engine"
 )
 
 func TestValidEngineCAFileIsTrustedAndInvalidOneIsRejected(t *testing.T) {
@@ -25,10 +26,15 @@ func TestValidEngineCAFileIsTrustedAndInvalidOneIsRejected(t *testing.T) {
 	good := write("good", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
 	pool, err := engineRoots(good)
 	testkit.OK(t, err)
-	if _, err := s.Certificate().Verify(x509.VerifyOptions{Roots: pool, DNSName: "example.com"}); err != nil {
+	if _, err := s.Certificate().Verify(x509.VerifyOptions{Roots: pool.Roots, DNSName: "example.com"}); err != nil {
 		t.Errorf("Verify with the roots of the file: %v", err)
 	}
-	if pool, err := engineRoots(""); pool != nil || err != nil {
+	own := x509.NewCertPool()
+	own.AddCert(s.Certificate())
+	if !pool.Given.Equal(own) {
+		t.Error("the given certificates are not exactly those of the file")
+	}
+	if pool, err := engineRoots(""); !pool.Equal(engine.Trust{}) || err != nil {
 		t.Errorf("engineRoots without a file = %v, %v, want nil and no error", pool, err)
 	}
 	for _, bad := range []string{write("empty", nil), write("garbage", []byte("x")), filepath.Join(dir, "none"), dir} {

@@ -169,6 +169,16 @@ func (f *Fields) count(i int, name string, first, n *int) {
 	}
 }
 
+// allAre reports whether all headers with a name have a value. Both must be in lower case.
+func (f *Fields) allAre(name, value string) bool {
+	for i := f.Find(name, 0); i >= 0; i = f.Find(name, i+1) {
+		if !EqualFold(f.Value(i), value) {
+			return false
+		}
+	}
+	return true
+}
+
 // connection records the options in the value of a Connection header.
 func (c *controlFields) connection(f *Fields, list []byte) {
 	for len(list) > 0 {

@@ -70,6 +70,12 @@ func (r *Response) interpretFields() error {
 	if err != nil {
 		return err
 	}
+
+	// An application and its server may both announce the one encoding that the server applies.
+	isDoubled := c.codings > 1 && r.allAre("transfer-encoding", "chunked")
+	if isDoubled {
+		c.codings = 1
+	}
 	if r.Chunked, err = c.onlyChunked(&r.Fields); err != nil {
 		return err
 	}
@@ -89,7 +95,8 @@ func (r *Response) interpretFields() error {
 	}
 	// A server that announces a body with a 204 may send one, which must not be mistaken for the next response. Other recipients
 	// may read an invalidly chunked response as two (RFC 9112 6.1). In both cases the connection is not reused.
-	r.KeepAlive = c.persistent(r.Minor) && (r.Status != 204 || !body) && (!r.Chunked || r.Minor > 0 && c.lengths == 0)
+	isValidlyChunked := r.Minor > 0 && c.lengths == 0 && !isDoubled
+	r.KeepAlive = c.persistent(r.Minor) && (r.Status != 204 || !body) && (!r.Chunked || isValidlyChunked)
 	r.WebSocket = r.Status == 101 && r.Minor > 0 && c.upgrade && c.websocket
 	return nil
 }

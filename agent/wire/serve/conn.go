@@ -68,6 +68,9 @@ func newConn(s *Server, nc net.Conn) *Conn {
 	if c.requestSource, _ = c.direct.(requestSource); c.requestSource != nil {
 		c.idleTicks = 0
 	}
+	if !c.announcesClose() {
+		c.state.Store(packState(unused, 0, 0))
+	}
 	return c
 }
 
@@ -153,8 +156,8 @@ func (c *Conn) run() {
 			return
 		}
 	}
-	for ok := c.enter(idle, c.idleTicks); ok && !c.s.isClosing(); {
-		ok = c.next()
+	for ok := c.awaitFirstRequest(); ok; {
+		ok = c.next() && !c.s.isClosing()
 	}
 	// Farewell is sent only between requests, because it tells the client that its request was not processed.
 	if c.s.Farewell != "" && !c.busy && c.s.isClosing() {

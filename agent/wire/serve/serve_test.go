@@ -322,7 +322,7 @@ func TestShutdownClosesIdleConnectionsAndAwaitsRequests(t *testing.T) {
 		if answer, closed := w.say(get); !closed || !strings.Contains(answer, "Connection: close") {
 			t.Errorf("after LastAnswers: %q, closed %v, want Connection: close", answer, closed)
 		}
-		short, cancel := context.WithTimeout(w.t.Context(), time.Second)
+		short, cancel := context.WithTimeout(w.t.Context(), 2*firstRequestWithin)
 		defer cancel()
 		if err := w.s.Shutdown(short); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Shutdown during a request = %v, want DeadlineExceeded", err)

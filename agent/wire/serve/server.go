@@ -115,7 +115,7 @@ func (s *Server) Serve(l net.Listener) error {
 		switch {
 		case err == nil:
 			pause = 0
-			s.ServeConn(nc)
+			s.serveConn(nc, true)
 			continue
 		case s.isClosed():
 			return ErrClosed
@@ -152,14 +152,18 @@ func (s *Server) forget(l *net.Listener) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.listeners, l)
+	s.signalIfEmpty()
 }
 
 // ServeConn starts serving a connection that the caller has accepted, and returns at once. After Shutdown or Close, it closes nc and
 // returns nil. The exception is a server with a Farewell, which serves new connections until Close so that they receive that message.
-func (s *Server) ServeConn(nc net.Conn) *Conn {
+func (s *Server) ServeConn(nc net.Conn) *Conn { return s.serveConn(nc, s.Farewell != "") }
+
+// serveConn implements ServeConn. If mayBeLate is true, it serves nc until Close.
+func (s *Server) serveConn(nc net.Conn, mayBeLate bool) *Conn {
 	c := newConn(s, nc)
 	s.mu.Lock()
-	if s.closed && (s.Farewell == "" || s.isStopped()) { // with a Farewell, late connections are served so that they receive it
+	if s.closed && (!mayBeLate || s.isStopped()) {
 		s.mu.Unlock()
 		_ = nc.Close()
 		return nil
@@ -179,7 +183,13 @@ func (s *Server) ended(c *Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.conns, c)
-	if len(s.conns) == 0 && s.empty != nil {
+	s.signalIfEmpty()
+}
+
+// signalIfEmpty ends Shutdown's wait if no connection is left, and no closed listener can still deliver one. The caller holds s.mu.
+func (s *Server) signalIfEmpty() {
+	isAccepting := s.Farewell == "" && len(s.listeners) > 0
+	if len(s.conns) == 0 && !isAccepting && s.empty != nil {
 		close(s.empty)
 		s.empty = nil
 	}
@@ -215,9 +225,9 @@ func (s *Server) isStopped() bool {
 // connection itself.
 func (s *Server) LastAnswers() { s.lameDuck.Store(true) }
 
-// Shutdown closes idle connections and waits for requests in progress. It also closes the listeners, unless Farewell is set: then
-// they stay open until Close, so that late connections receive it. If ctx is canceled first, Shutdown returns its error and leaves
-// the remaining connections to Close.
+// Shutdown closes idle connections, and waits for requests in progress and briefly for the first request of a new connection. It also
+// closes the listeners, unless Farewell is set: then they stay open until Close, so that late connections receive it. If ctx is canceled
+// first, Shutdown returns its error and leaves the remaining connections to Close.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.LastAnswers()
 	s.mu.Lock()
@@ -225,15 +235,17 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	if s.Farewell == "" {
 		s.closeListeners()
 	}
-	if len(s.conns) == 0 {
-		s.mu.Unlock()
-		return nil
-	}
 	if s.empty == nil {
 		s.empty = make(chan struct{})
 	}
 	empty := s.empty
+	s.signalIfEmpty()
+	isDone := s.empty == nil
 	s.mu.Unlock()
+	if isDone {
+		return nil
+	}
+
 	for _, c := range s.all() {
 		c.closeIfIdle()
 	}

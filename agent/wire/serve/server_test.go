@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -62,13 +63,14 @@ func TestRefusedUploadIsDiscardedForLimitedTime(t *testing.T) {
 }
 
 // Shutdown closes a connection that was accepted but not started yet, and Config.Begin never sees it.
-func TestShutdownClosesConnectionBeforeItsHandshake(t *testing.T) {
+func TestShutdownWithAFarewellClosesConnectionBeforeItsHandshake(t *testing.T) {
 	client, server := net.Pipe()
 	defer client.Close()
 	s := New(Handler(http.NotFoundHandler()), Config{
 		Buffers: http1.NewBuffers(http1.Limits{}),
 		Begin:   func(net.Conn) bool { t.Error("Begin was called, want the connection closed first"); return true },
 	})
+	s.Farewell = "farewell"
 	c := newConn(s, server)
 	s.conns[c] = struct{}{}
 	c.closeIfIdle()
@@ -138,4 +140,40 @@ func TestShutdownClosesConnectionWhoseRequestJustEnded(t *testing.T) {
 		s.Wait()
 		<-served
 	})
+}
+
+func TestShutdownAwaitsTheFirstRequestOfANewConnection(t *testing.T) {
+	for name, tt := range map[string]struct {
+		handshake, pause time.Duration // Shutdown begins after a tick
+		isServed         bool
+	}{
+		"it is still in its handshake": {handshake: 2 * Tick, pause: 2*Tick + firstRequestWithin, isServed: true},
+		"it has finished that":         {pause: Tick + firstRequestWithin, isServed: true},
+		"it sends nothing in time":     {pause: 4 * firstRequestWithin},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := New(Handler(http.NotFoundHandler()), Config{
+				Buffers: http1.NewBuffers(http1.Limits{}), Begin: func(net.Conn) bool { time.Sleep(tt.handshake); return true },
+			})
+			client, server := net.Pipe()
+			s.ServeConn(server)
+
+			var stop sync.WaitGroup
+			defer stop.Wait()
+			defer client.Close()
+			stop.Go(func() {
+				time.Sleep(Tick)
+				_ = s.Shutdown(context.Background()) // Only its context could make it fail.
+				s.Close()
+				s.Wait()
+			})
+
+			time.Sleep(tt.pause)
+			_, _ = io.WriteString(client, get) // The response tells.
+			response, _ := io.ReadAll(client)
+			if isServed := len(response) > 0; isServed != tt.isServed {
+				t.Errorf("%s: the client got %q, want a response: %t", name, response, tt.isServed)
+			}
+		})
+	}
 }

@@ -11,6 +11,7 @@ type stage int64
 
 const (
 	idle     stage = iota // waiting for a request
+	unused                // waiting for the first request
 	inHead                // reading the request line and headers
 	working               // handling a request whose body is not completely read
 	awaiting              // handling a completely read request, and watching for a disconnect
@@ -111,7 +112,7 @@ func (c *Conn) expire(w int64, late bool) bool {
 	c.late = late
 	past := time.Unix(1, 0)
 	// Only reading is interrupted, so that a farewell or an error page can still be written.
-	if st := stageOf(w); st == idle || st == inHead {
+	if st := stageOf(w); st == idle || st == unused || st == inHead {
 		_ = c.nc.SetReadDeadline(past)
 		return true
 	}
@@ -122,10 +123,35 @@ func (c *Conn) expire(w int64, late bool) bool {
 	return true
 }
 
-// closeIfIdle ends the connection if it is idle.
+// firstRequestWithin is how long a stopping server waits for a connection's first request. Clients repeat a request only if its
+// connection had been used before.
+const firstRequestWithin = time.Second
+
+// announcesClose reports whether a farewell, or HTTP/2's GOAWAY, tells the client that its request was not processed. Such a connection is
+// never in the stage unused.
+func (c *Conn) announcesClose() bool { return c.s.Farewell != "" || c.requestSource != nil }
+
+// awaitFirstRequest enters the stage for that, and reports whether the connection may read one.
+func (c *Conn) awaitFirstRequest() bool {
+	if c.announcesClose() {
+		return c.enter(idle, c.idleTicks) && !c.s.isClosing()
+	}
+
+	ok := c.enter(unused, c.idleTicks)
+	if c.s.isClosing() {
+		c.closeIfIdle()
+	}
+	return ok
+}
+
+// closeIfIdle ends the connection if it is idle. One that has not been used yet gets a moment to send its request.
 func (c *Conn) closeIfIdle() {
-	if w := c.state.Load(); stageOf(w) == idle {
+	switch w := c.state.Load(); stageOf(w) {
+	case idle:
 		c.expire(w, false)
+	case unused:
+		c.state.CompareAndSwap(w, packState(unused, 0, c.s.tick.Load()+Ticks(firstRequestWithin)))
+	default: // A request is in progress, or the connection has ended.
 	}
 }
 

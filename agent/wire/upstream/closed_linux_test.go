@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,9 +17,12 @@ func TestClosedErrorTellsAStoppingServerFromOneThatReadTheRequest(t *testing.T) 
 	for name, c := range map[string]struct {
 		reads, stops bool
 		method       string
+		queued       time.Duration
 		wantUnread   bool
 	}{
 		"stops before it has read":  {stops: true, method: http.MethodGet, wantUnread: true},
+		"stops after a long queue":  {stops: true, method: http.MethodGet, queued: time.Minute, wantUnread: true},
+		"dies long after reading":   {reads: true, stops: true, method: http.MethodGet, queued: time.Minute},
 		"dies on the request":       {reads: true, stops: true, method: http.MethodGet},
 		"resets, but still listens": {method: http.MethodGet},
 		"a POST":                    {stops: true, method: http.MethodPost},
@@ -49,7 +53,7 @@ func TestClosedErrorTellsAStoppingServerFromOneThatReadTheRequest(t *testing.T) 
 				Dial: func(ctx context.Context) (net.Conn, error) {
 					return new(net.Dialer).DialContext(ctx, "tcp", l.Addr().String())
 				},
-				Now: stoppedClock(),
+				Now: steppingClock(c.queued),
 			})
 			defer p.Close()
 			_, err = p.RoundTrip(t.Context(), &Request{Method: c.method, Target: "/", Host: "a", ReportsClose: true})
@@ -60,8 +64,9 @@ func TestClosedErrorTellsAStoppingServerFromOneThatReadTheRequest(t *testing.T) 
 	}
 }
 
-// stoppedClock keeps a busy machine from making a close late.
-func stoppedClock() func() time.Time {
-	now := time.Now()
-	return func() time.Time { return now }
+// steppingClock advances by step with each reading, however busy the machine is.
+func steppingClock(step time.Duration) func() time.Time {
+	start := time.Now()
+	var readings atomic.Int64
+	return func() time.Time { return start.Add(time.Duration(readings.Add(1)) * step) }
 }

@@ -68,8 +68,10 @@ func (c *conn) asClosed(err error, sentAt time.Time, mayResend bool) error {
 	}
 
 	isEarly := mayResend && c.pool.cfg.Now().Sub(sentAt) < staleWithin
+
+	// The kernel's evidence does not age: a request may sit in the queue for as long as a stopping server finishes others.
 	// A destination that resets a new connection, but still listens, has not stopped.
-	isUnread := isEarly && c.wasUnread && (c.reused || c.pool.isRefusing())
+	isUnread := mayResend && c.wasUnread && (c.reused || c.pool.isRefusing())
 	return &ClosedError{Err: err, Stale: isEarly && c.reused, Unread: isUnread}
 }
 

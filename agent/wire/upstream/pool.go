@@ -109,6 +109,16 @@ func (p *Pool) UsedWithin(d time.Duration) bool {
 	return n > 0 && p.cfg.Now().Sub(p.idle[n-1].idleSince) < d
 }
 
+// CloseIdle closes the idle connections, except pinned ones.
+func (p *Pool) CloseIdle() {
+	p.mu.Lock()
+	idle := p.idle
+	p.idle = nil
+	p.stopSweepLocked()
+	p.mu.Unlock()
+	p.discard(idle)
+}
+
 // Close closes the idle connections. Exchanges in progress continue, and their connections are closed afterwards. New requests fail
 // with ErrPoolClosed.
 func (p *Pool) Close() error {

@@ -59,11 +59,12 @@ func applicationCommand(p *command.Program) *cli.Command {
 
 func applicationFlags() []cli.Flag {
 	return append(HTTPSFlags(),
-		command.RepeatedFlag("host", "HOST", "host name that users visit, such as app.example.com, or *.example.com for all subdomains"),
+		command.RepeatedFlag("host", "HOST", "host name that users visit, such as app.example.com, *.example.com for all subdomains, "+
+			"or '*' for every name and address that nothing else has"),
 		command.StringFlag("prefix", "PATH", "serve only this path of the hosts, such as /wiki/; other paths belong to other applications"),
-		command.RepeatedFlag("engine", "URL", "an engine on each selected node, such as http://127.0.0.1:3000, or a server without an "+
-			"agent, such as https://10.0.0.8"),
-		command.StringFlag("engine-ca", "FILE", "trust only these CA certificates for the HTTPS URLs of --engine"),
+		command.RepeatedFlag("engine", "URL", "an engine on each selected node, such as http://127.0.0.1:3000, a server without an "+
+			"agent, such as https://10.0.0.8, or a library's files, as in library:NAME or library:NAME/FOLDER"),
+		command.StringFlag("engine-ca", "FILE", "trust only these CA or server certificates for the HTTPS URLs of --engine"),
 		command.RepeatedFlag("engine-tls-name", "[ENGINE=]HOST", "expect this name in their certificates, instead of the URL's host"),
 		command.RepeatedFlag("node", "NAME", "select this node for --engine; by default all nodes, also those that join later"),
 		command.RepeatedFlag("tag", "TAG", "select the nodes with this tag for --engine"),

@@ -2,7 +2,6 @@ package sessions
 
 import (
 	"cmp"
-	"encoding/base64"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,7 +12,6 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/excerpt"
-	"github.com/ushercluster/usher/agent/base/keypair"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -137,17 +135,9 @@ func readAuthorities(path string) (string, error) {
 	if err != nil {
 		return "", command.Failed(next, "--engine-ca: %w", err)
 	}
-	certs, err := keypair.Certificates(file)
+	value, err := engine.FormatAuthorities(file)
 	if err != nil {
 		return "", command.Failed(next, "--engine-ca %s: %w", path, err)
-	}
-	var all []string
-	for _, cert := range certs {
-		all = append(all, base64.StdEncoding.EncodeToString(cert.Raw))
-	}
-	value := strings.Join(all, ",")
-	if spec, _ := fsm.SchemaOf(string(fsm.EngineCertificateAuthorities)); int64(len(value)) > spec.Max {
-		return "", command.Failed(next, "--engine-ca %s: its %d certificates exceed the limit of %d bytes", path, len(all), spec.Max)
 	}
 	return value, nil
 }

@@ -1,0 +1,235 @@
+package clustertest
+
+import (
+	"encoding/pem"
+	"fmt"
+	"html"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
+
+// newLibrarySite returns nodes without other engines, whose application wiki serves the folder www of the library site. The first two have
+// its tag.
+func newLibrarySite(t *testing.T, host string) *sharedCluster {
+	c := newSharedCluster(t, 3, 0)
+	for _, name := range []string{"n1", "n2"} {
+		c.succeeds(c.Node(1).API().UpdateNode(t.Context(), name, api.NodeUpdate{Tags: &[]string{"files"}}))
+	}
+	c.succeeds(c.Node(1).API().PutLibrary(t.Context(), "site", api.LibrarySpec{Tags: []string{"files"}}))
+
+	c.spec.Hosts, c.spec.EngineURLs = []string{host}, []string{"library:site/www"}
+	putWiki(c.Cluster, c.spec)
+	awaitEngines(c.Cluster, "n1/wiki cluster library:site/www healthy", "n2/wiki cluster library:site/www healthy")
+
+	for _, path := range []string{
+		"www/index.html", "www/a b.txt", "www/Guide/index.html", "www/bare/file", "www/.env", "www/.git/config", "secret.txt", "www2/file",
+	} {
+		c.succeeds(c.Node(1).putFile(t.Context(), "site", path, "text of "+path))
+	}
+	time.Sleep(5 * time.Second)
+	return c
+}
+
+func TestLibraryServesOnlyItsPublishedFilesByExactName(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLibrarySite(t, "wiki.example/docs/")
+		for _, n := range []*Node{c.Node(1), c.Node(2)} {
+			for _, name := range []string{"stray.txt", "a b.txt"} {
+				testkit.OK(t, os.WriteFile(filepath.Join(n.Config.Library.Dir, "site/www", name+".new"), []byte("unpublished"), 0o600))
+			}
+		}
+
+		for _, strips := range []string{"false", "true"} {
+			c.spec.Settings = map[string]string{"door.strip_prefix": strips}
+			putWiki(c.Cluster, c.spec)
+			c.Settle()
+
+			for path, want := range map[string]string{
+				"/": "200 text of www/index.html", "/a%20b.txt": "200 text of www/a b.txt", "/Guide/": "200 text of www/Guide/index.html",
+				"/Guide?a": "307 /docs/Guide/?a", "/guide/": "404", "/A%20B.txt": "404", "/bare/": "404", "/bare": "404", "/.env": "404",
+				"/%2eenv": "404", "/.git/config": "404", "/../secret.txt": "404", "/..%2fsecret.txt": "404", "/../www2/file": "404",
+				"//index.html": "404", "/index.html/": "404", "/stray.txt.new": "404",
+			} {
+				for _, n := range c.Up() {
+					got := c.user(n).Get("/docs" + path)
+					if said := fmt.Sprint(got.status, " ", got.location(), got.text); !strings.HasPrefix(said, want) {
+						t.Errorf("with door.strip_prefix %s, %s at %s gives %.80q, want %s", strips, path, n.Name, said, want)
+					}
+				}
+			}
+			if got := c.user(c.Node(3)).Get("/docs"); got.location() != "/docs/" {
+				t.Errorf("with door.strip_prefix %s, the bare prefix gives %v, want a redirect", strips, got)
+			}
+		}
+	})
+}
+
+func TestServedFileFollowsItsVersionsAndGrants(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLibrarySite(t, "wiki.example")
+		b, client := c.user(c.Node(3)), c.Node(1).API()
+		want := func(when string, got response, status int, text string) {
+			t.Helper()
+			if got.status != status || !strings.HasPrefix(got.text, text) {
+				t.Errorf("%s: %v, want %d %s", when, got, status, text)
+			}
+		}
+
+		etag := b.Get("/").header.Get("Etag")
+		want("unchanged", b.Get("/", "If-None-Match", etag), http.StatusNotModified, "")
+		want("a range", b.Get("/", "Range", "bytes=5-6"), http.StatusPartialContent, "of")
+		for _, size := range []int{1, 60 << 10, 200 << 10} {
+			want("a POST", b.Post("/", strings.Repeat("x", size)), http.StatusMethodNotAllowed, "")
+		}
+
+		c.succeeds(c.Node(1).putFile(t.Context(), "site", "www/index.html", "new"))
+		c.succeeds(client.ChangeFiles(t.Context(), "site", []api.FileChange{{Path: "www/bare/file", Delete: true}}, nil))
+		c.Settle()
+		want("changed", b.Get("/", "If-None-Match", etag), http.StatusOK, "new")
+		want("deleted", b.Get("/bare/file"), http.StatusNotFound, "")
+
+		grant := api.GrantSpec{Application: "wiki", Path: "/Guide/*", To: []string{"anyone"}}
+		c.succeeds(client.PutGrant(t.Context(), "guide", grant, api.Widen(api.WidenAllow)))
+		c.Settle()
+		want("granted", b.Get("/Guide/"), http.StatusOK, "text of")
+		want("not granted", b.Get("/a%20b.txt"), http.StatusForbidden, "")
+
+		if c.Node(1).Agent.View().TakesSeats("wiki") {
+			t.Error("the files take seats")
+		}
+	})
+}
+
+func TestLibraryIsServedWhereverItsReplicasAre(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLibrarySite(t, "wiki.example")
+		users := []browser{c.user(c.Node(3)), c.user(c.Node(3)), c.user(c.Node(3)), c.user(c.Node(3))}
+		wantServed := func(when string) {
+			t.Helper()
+			for _, b := range users {
+				if got := b.Get("/"); got.status != http.StatusOK {
+					t.Errorf("%s, a user got %v", when, got)
+				}
+			}
+		}
+
+		wantServed("at first")
+		for _, n := range []*Node{c.Node(1), c.Node(2)} {
+			n.Stop()
+			wantServed("without " + n.Name)
+			n.Start()
+			wantServed("while " + n.Name + " starts")
+			n.WaitReady()
+			time.Sleep(5 * time.Second)
+		}
+
+		c.succeeds(c.Node(1).API().PutLibrary(t.Context(), "site", api.LibrarySpec{}))
+		awaitEngines(c.Cluster, "n1/wiki cluster library:site/www healthy", "n2/wiki cluster library:site/www healthy",
+			"n3/wiki cluster library:site/www healthy")
+	})
+}
+
+// siteSafeguards returns the cases for any host, for a library as an engine, and for door.engine_prefix.
+func siteSafeguards() map[string]safeguardCase {
+	files := func(name, host, url, more string) string {
+		return fmt.Sprintf(`PUT /v1/applications/%s {"hosts": [%q], "engine_urls": [%q], "settings": {%s}%s}`, name, host, url, byProxy, more)
+	}
+	docs := func(url string) string { return files("docs", "docs.internal", url, "") }
+	below := func(name, prefix string) string {
+		return serverAs(name, loopbackServer, byProxy+`, "door.engine_prefix": "`+prefix+`"`)
+	}
+	const freeEngine = `PUT /v1/applications/wiki {"hosts": ["wiki.internal"], "engines": ["other"]}`
+
+	library := []string{"PUT /v1/libraries/site {}"}
+	served := append(slices.Clip(library), docs("library:site"))
+	reserved := append(slices.Clip(library), files("pay", "pay.internal", "library:site/pay", ""), givenReserved[1])
+	confined := []string{below("pay", "/pay/"), givenReserved[1]}
+	authors := []string{
+		`PUT /v1/libraries/site {"mode": "folder"}`, `PUT /v1/settings/sign_in.roles {"value": "group:web=author,group:ops=operator"}`,
+		`POST /v1/tokens {"name": "ci", "role": "author", "documents": ["site/www/*"]}`,
+		`POST /v1/tokens {"name": "other", "role": "author", "documents": ["site/pay/*"]}`,
+	}
+
+	return map[string]safeguardCase{
+		"* would hide the default":    {[]string{freeEngine}, `PUT /v1/applications/all {"hosts": ["*"], "engines": ["a"]}`, conflicts, "engines builtin"},
+		"* has only a path beside it": {[]string{freeEngine}, `PUT /v1/applications/all {"hosts": ["*/a/"], "engines": ["a"]}`, passesSilently, ""},
+		"* has nothing to hide":       {nil, `PUT /v1/applications/all {"hosts": ["*"], "engines": ["a"]}`, passesSilently, ""},
+
+		"a library is served":       {library, docs("library:site"), asksAlways, "write there: administrators; it shares its host with nothing"},
+		"it has authors":            {authors, docs("library:site/www"), asksAlways, "folder on a node, group:web, token ci;"},
+		"it shares a host":          {library, files("docs", "wiki.internal/docs/", "library:site", ""), asksAlways, "its host: application wiki"},
+		"it gets a neighbor":        {served, `PUT /v1/applications/a {"hosts": ["docs.internal/a/"], "engines": ["a"]}`, asksAlways, "application a"},
+		"it gets another folder":    {served, docs("library:site/www"), asksAlways, "every file in site/www/"},
+		"it stays the same":         {served, files("docs", "docs.internal", "library:site", `, "maintenance": "Soon"`), passesSilently, ""},
+		"it is missing":             {nil, docs("library:site"), refuses, "there is no library site"},
+		"it has the apps":           {givenAppData, docs("library:apps/guests"), refuses, "usher manages library apps"},
+		"it has their data":         {givenAppData, docs("library:app-data"), refuses, "usher manages library app-data"},
+		"it has the logs":           {nil, docs("library:usher-logs"), refuses, "usher manages library usher-logs"},
+		"its folder is hidden":      {library, docs("library:site/.usher"), refuses, "is hidden"},
+		"its folder climbs":         {library, docs("library:site/../apps"), refuses, "write library:NAME"},
+		"it takes seats":            {library, files("docs", "docs.internal", "library:site", `, "seats": true`), refuses, "no license seats"},
+		"it is removed":             {served, "DELETE /v1/libraries/site", conflicts, "application docs serves its files"},
+		"it has a protected folder": {reserved, docs("library:site"), needsWiden, "to users whom application pay refuses"},
+		"that folder is beside it":  {reserved, docs("library:site/www"), asksAlways, "every file in site/www/"},
+
+		"a server has separate prefixes": {confined, below("docs", "/docs"), passesSilently, ""},
+		"one prefix is within another":   {confined, below("docs", "/Pay/2026"), needsWiden, "to users whom application pay refuses"},
+	}
+}
+
+func TestConsoleSetsUpWhatOtherProxiesHave(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTeamCluster(t, "ada")
+		n := c.Node(1)
+		c.succeeds(n.API().PutLibrary(t.Context(), "site", api.LibrarySpec{}))
+
+		// submit sends a form, and again with what the response asks to confirm.
+		shownCautions := regexp.MustCompile(`name="shown" value="([^"]*)"`)
+		submit := func(path string, form url.Values) (question string) {
+			question = c.consolePage(path, form)
+			if shown := shownCautions.FindStringSubmatch(question); shown != nil {
+				form.Set("shown", shown[1])
+				form.Set(string(api.CodeNeedsConsent), "on")
+				c.consolePage(path, form)
+			}
+			return question
+		}
+
+		question := submit("new-application", url.Values{"name": {"docs"}, "hosts": {"*/docs/"}, "urls": {"library:site"}, "https": {"on"}})
+		docs := n.Agent.View().Application("docs")
+		if name, _ := docs.Library(); name != "site" || !docs.HasAnyHost() || !strings.Contains(question, "can write there: administrators") {
+			t.Errorf("the application is %+v, after the page %s", docs, question)
+		}
+
+		cert, _ := testkit.Certificate(t, time.Now().Add(time.Hour), "server")
+		text := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]}))
+		etag := func() []string {
+			a, err := n.API().Application(t.Context(), "wiki")
+			testkit.OK(t, err)
+			return []string{a.Etag}
+		}
+		submit("applications/wiki/settings", url.Values{"etag": etag(), "door.engine_prefix": {"/w/"}})
+		submit("applications/wiki/edit", url.Values{"etag": etag(), "hosts": {"wiki.example"}, "engines": {"wiki"}, "https": {"on"}, "trusted": {text}})
+
+		v := n.Agent.View()
+		shown := html.UnescapeString(c.consolePage("applications/wiki/edit", nil))
+		if got := v.EnginePrefix(v.Application("wiki")); got != "/w" || !strings.Contains(shown, text) {
+			t.Errorf("the engine's prefix is %q, and the form is %s; want /w and the certificate", got, shown)
+		}
+	})
+}

@@ -18,7 +18,7 @@ smoke         ci   the demo and development agents as processes, which are kille
 deployment    all  the systemd unit and its sandbox, install.sh and provision.sh
 systemd       all  the .deb package under a real systemd: install, reload, crash, restart, upgrade, reboot, apps with data, and an importer
 pages         all  open pages in Chromium survive lost connections, lost agents and an upgrade, and get fresh data, on three machines
-balancer      all  what users lose when nodes and servers fail, behind two nodes and behind two HAProxys
+balancer      all  what users lose when nodes and servers fail, behind two nodes and behind two HAProxys; five setups beside nginx
 printed       all  the commands of the README, the tour and the guides, as printed, on three machines and a laptop
 vagrant       all  the Vagrantfile under real Vagrant: a failed attempt, destroyed machines and a halt
 ansible       all  the example playbook over SSH: a new cluster, runs after the guides, and new, reinstalled and diskless machines
@@ -217,7 +217,7 @@ step_pages() {
   with 'linux root namespaces debootstrap ip micromamba chromium curl jq' ./scripts/e2e/refresh/run.sh
 }
 
-step_balancer() { with 'linux root namespaces debootstrap ip micromamba chromium' ./scripts/e2e/balancer/run.sh; }
+step_balancer() { with 'linux root namespaces debootstrap ip micromamba openssl chromium' ./scripts/e2e/balancer/run.sh; }
 
 step_printed() { with 'linux root namespaces checkout debootstrap dpkg ip curl jq openssl chromium certutil' ./scripts/e2e/printed/run.sh; }
 

@@ -88,7 +88,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	if chosen != "" {
 		names = strings.Split(chosen, ",")
 	}
-	if d.works, err = chooseWorks(names); err != nil {
+	if d.works, err = chooseWorks(names, against != "" || d.signedIn); err != nil {
 		return err
 	}
 	d.proxies = []proxy{{name: usherName, binary: d.Binary}}
@@ -161,8 +161,11 @@ func (d *driver) measure(ctx context.Context) (err error) {
 }
 
 // proxiesFor returns the proxies to measure for a workload. A workload with several agents is compared with a single agent, and
-// with an equally long chain of HAProxy instances.
+// with an equally long chain of HAProxy instances. Files are compared with nginx.
 func (d *driver) proxiesFor(w work) []proxy {
+	if w.setup.Files {
+		return slices.DeleteFunc(slices.Clone(d.proxies), func(p proxy) bool { return !p.ours() && p.name != nginxName })
+	}
 	if w.ours && !d.paired {
 		chained := slices.DeleteFunc(slices.Clone(d.proxies), func(p proxy) bool { return p.name != haproxyName })
 		return append([]proxy{{name: usherName, binary: d.Binary}, {name: aloneName, binary: d.Binary}}, chained...)

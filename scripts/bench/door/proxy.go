@@ -126,6 +126,11 @@ func (d *driver) openUsher(ctx context.Context, p proxy, s proxySetup, dir strin
 	if _, err := c.Agents[0].Client.SetSetting(ctx, key, value); err != nil {
 		return t, errors.Join(fmt.Errorf("set %s: %w", key, err), c.Close())
 	}
+	if s.Files {
+		if err := serveLibrary(ctx, c); err != nil {
+			return t, errors.Join(err, c.Close())
+		}
+	}
 	last := c.Agents[len(c.Agents)-1]
 	return target{address: last.Door, pids: c.PIDs(), close: c.Close, words: last.Words, cluster: c}, nil
 }
@@ -167,9 +172,14 @@ func (d *driver) openPeer(ctx context.Context, p proxy, s proxySetup, dir, next 
 	if err != nil {
 		return t, err
 	}
+	if s.Files {
+		if err := writeFiles(filepath.Join(dir, "files")); err != nil {
+			return t, err
+		}
+	}
 	var out bytes.Buffer
 	if err := text.Execute(&out, map[string]any{
-		"TLS": s.TLS, "Listen": ports[0], "Engine": next, "EngineTLS": next != d.engine, "Dir": dir,
+		"TLS": s.TLS, "Files": s.Files, "Listen": ports[0], "Engine": next, "EngineTLS": next != d.engine, "Dir": dir,
 		"Cert": d.certificate.Cert, "Key": d.certificate.Key, "Both": d.certificate.Both,
 		"Host": host, "Port": port, "Users": d.users(), "Descriptors": d.descriptors, "Root": os.Getuid() == 0,
 	}); err != nil {

@@ -168,6 +168,8 @@ func (d *driver) goals() []report.Goal {
 		switch w.name {
 		case forwardName:
 			add(w.name+" against "+getName, 2.2, ours, d.results.figures(aloneName, w))
+		case "file-1k", "file-10m":
+			add(w.name+" against nginx", 2, ours, d.results.figures(nginxName, w))
 		case manyName:
 			add(w.name+" against "+fewName, 1.2, ours, d.results.figures(usherName, work{name: fewName}))
 		}

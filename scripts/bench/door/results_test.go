@@ -23,7 +23,7 @@ func TestMedianConfidenceIntervalNeedsSixValues(t *testing.T) {
 }
 
 func TestDoorGoalIsSkippedIfItsProxyWasNotMeasured(t *testing.T) {
-	works, err := chooseWorks([]string{getName, forwardName})
+	works, err := chooseWorks([]string{getName, forwardName}, false)
 	testkit.OK(t, err)
 	d := &driver{works: works, results: results{}}
 	for name, each := range map[string]time.Duration{usherName: 20, haproxyName: 25} {

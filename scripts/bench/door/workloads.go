@@ -25,6 +25,7 @@ const (
 type proxySetup struct {
 	TLS    bool
 	Agents int    // number of usher agents
+	Files  bool   // the proxy serves the responses from files itself
 	Own    string // if set, only workloads with the same value share the process
 }
 
@@ -49,6 +50,7 @@ const (
 	messageBytes = 100 // of a WebSocket message
 	memorySetup  = "memory"
 	linearGroup  = "linear"
+	filesGroup   = "files"
 	fewName      = "linear-64"
 	manyName     = "linear-4000"
 	quietName    = "linear-4000-quiet" // many connections, but few active at a time
@@ -79,6 +81,8 @@ var works = [...]work{
 	{name: manyName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 4000, setup: linear},
 	{name: quietName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 4000, few: true, setup: linear},
 	{name: forwardName, kind: requests, path: "/bytes/1024", size: kib, setup: proxySetup{Agents: 2}, ours: true},
+	{name: "file-1k", group: filesGroup, kind: requests, path: "/1k.bin", size: kib, setup: files},
+	{name: "file-10m", group: filesGroup, kind: requests, path: "/10m.bin", size: 10 * mib, setup: files},
 }
 
 // Setups that several workloads share.
@@ -86,15 +90,17 @@ var (
 	plain  = proxySetup{Agents: 1}
 	secret = proxySetup{TLS: true, Agents: 1}
 	linear = proxySetup{Agents: 1, Own: "linear"}
+	files  = proxySetup{Agents: 1, Files: true}
 )
 
 // memory reports whether the workload measures memory instead of CPU time.
 func (w work) memory() bool { return w.kind == idle }
 
-// chooseWorks returns the named workloads in their standard order, or all if names is empty.
-func chooseWorks(names []string) ([]work, error) {
+// chooseWorks returns the named workloads in their standard order, or all if names is empty. That leaves out files for a pair of ushers,
+// because an older one cannot serve them.
+func chooseWorks(names []string, isPair bool) ([]work, error) {
 	if len(names) == 0 {
-		return works[:], nil
+		return slices.DeleteFunc(slices.Clone(works[:]), func(w work) bool { return isPair && w.setup.Files }), nil
 	}
 	var out []work
 	for _, w := range works {

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # Checks the setup of docs/serve/from-nginx-or-haproxy.md on Debian machines with systemd: two nodes with keepalived, and servers on a third
-# machine. Two HAProxys are the control. It needs root, debootstrap, micromamba, Chromium and a cgroup2 mount.
+# machine. Two HAProxys are the control, or nginx. It needs root, debootstrap, micromamba, OpenSSL, Chromium and a cgroup2 mount.
 #
-#   ./scripts/e2e/balancer/run.sh [power|events|silences|hangs]    all by default; USHER_BINARY may name the binary
+#   ./scripts/e2e/balancer/run.sh [nginx|restarts|power|events|silences|hangs]...    all by default; USHER_BINARY may name the binary
 #
+# nginx: any host, a library's files, an engine's prefix, a token as a password and a self-signed certificate give what nginx gives.
+# restarts: Gunicorn restarts gracefully while requests queue for seconds, and none may fail.
 # power: the nodes lose power in turn, and every user of Shiny and Jupyter must return to their server and kernel.
 # events: nodes and servers stop, restart, crash, fail and drain, and users must lose no more with usher than with HAProxy.
 # silences: servers accept no connection for different reasons, and only the one whose machine is gone may lose its connections.
@@ -17,10 +19,12 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/machines.sh"
 # shellcheck source=scripts/e2e/balancer/events.sh
 . "$(dirname "$0")/events.sh"
+# shellcheck source=scripts/e2e/balancer/nginx.sh
+. "$(dirname "$0")/nginx.sh"
 cd "$(dirname "$0")/../../.."
 
 here=scripts/e2e/balancer
-debian_name=balancer-gunicorn debian_packages=systemd,keepalived,haproxy,curl,gunicorn
+debian_name=balancer-nginx debian_packages=systemd,keepalived,haproxy,nginx,curl,wget,gunicorn
 
 show_logs() { for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -n 25; done; }
 users() { "$work/frameworks/bin/python" "$here/users.py" "$1" "$work/users" "${@:2}"; }
@@ -96,7 +100,7 @@ inside() {
   create_machines
   start_servers
   touch "$work/results"
-  [ $# != 0 ] || set -- events silences hangs power
+  [ $# != 0 ] || set -- nginx restarts events silences hangs power
 
   for balancer in usher haproxy; do
     "set_up_$balancer"
@@ -112,13 +116,14 @@ inside() {
 main() {
   work=$(mktemp -d)
   trap 'rm -rf --one-file-system "$work"' EXIT
-  make_image "$here/app.R" "$here/server.py" "$here/busy.py" "$here/hung.py"
+  make_image "$here/app.R" "$here/server.py" "$here/busy.py" "$here/hung.py" "$here/mirror.py"
   CGO_ENABLED=0 go build -trimpath -o "$work/browsers" "./$here"
   cp docs/examples/keepalived.conf "$work/image/etc/keepalived"
   cp "$here/haproxy.cfg" "$work/image/etc/haproxy"
+  cp "$here/nginx.conf" "$work/image/etc/nginx"
   echo 'hosts: files' >"$work/image/etc/nsswitch.conf" # A missing name then fails as it does with a working name server.
   printf '%s\n' '127.0.0.1 localhost' '10.0.0.11 server-a' '10.0.0.12 server-b' >"$work/image/etc/hosts"
-  rm "$work"/image/etc/systemd/system/multi-user.target.wants/{haproxy,keepalived}.service
+  rm "$work"/image/etc/systemd/system/multi-user.target.wants/{haproxy,keepalived,nginx}.service
   unshare --net --mount "$self" --inside "$work" "$@"
 }
 
@@ -126,6 +131,6 @@ case ${1:-} in
   -h | --help) help ;;
   --boot) boot "$2" "$3" ;;
   --inside) work=$2 && inside "${@:3}" ;;
-  '' | power | events | silences | hangs) main "$@" ;;
+  '' | nginx | restarts | power | events | silences | hangs) main "$@" ;;
   *) usage_error "there is no part $1" ;;
 esac

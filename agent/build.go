@@ -163,7 +163,7 @@ func (a *Agent) openDoor(r *running) (err error) {
 	r.projection = projection.New(projection.Config{
 		Node: n, Gossip: r.gossip, Leader: r.store.Leader, Port: a.port, Egress: a.egress, Vault: a.vault, Ring: r.cookieKeys,
 		PassRing: r.passKeys, Engines: a.engines.All(), Level: a.opts.Level, Certificate: usersTLS.covers(), Passwords: r.passwords,
-		AwaitBoot: awaitBoot, Inventory: r.inventory, Shared: usersTLS.shared.Covers, TLSPort: r.ports.TLSPort(),
+		Boot: a.guard.Boot.Number, AwaitBoot: awaitBoot, Inventory: r.inventory, Shared: usersTLS.shared.Covers, TLSPort: r.ports.TLSPort(),
 		OwnState: !r.store.StartedEmpty() && !member.LockedOut(n.View(), a.advertise, nil),
 	})
 	r.accesses = audit.New(accessConfig(n, a.cfg.DataDir))
@@ -297,7 +297,7 @@ func (a *Agent) buildAdmin(r *running) {
 		},
 		TaskRules: projected.TaskRules, RulesLeftEmpty: projected.RulesLeftEmpty,
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
-		SessionsFrom:    r.backend.sessionsFrom,
+		SessionsFrom: r.backend.sessionsFrom, LockedFor: r.door.LockedFor,
 		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,
 		TryEngines: a.tryEngines, Inventory: r.inventory, Engines: a.engines.All, TLSPort: r.ports.TLSPort(), Homes: r.homes,
 		DemoEngine: a.opts.DemoEngine, Notices: n.Notices,

@@ -38,7 +38,7 @@ func samples() []Command {
 	return []Command{
 		&InitCluster{
 			UUID: "u", Name: "c", Root: []byte{1}, RecoveryPublic: []byte{2}, Node: n,
-			JoinToken: JoinToken{Meta{1, 2}, "join", []byte{3}, 4, [][]byte{{5}}, 6, "n", 7, "b", 8},
+			JoinToken: JoinToken{Meta{1, 2}, "join", []byte{3}, 4, [][]byte{{5}}, 6, "n", 7, "b", 8, 0},
 			Token:     Token{Meta{1, 2}, "tok", "name", []byte{3}, RoleAdmin, 4, 5, "b", 6, []string{"d"}, []string{"t"}, 7, []string{"k"}, 0},
 			DataKey:   DataKey{Meta{1, 2}, 3, []Wrap{{"n", []byte{4}}}},
 			Secrets:   []Secret{{Meta{1, 2}, "s", 3, []byte{4}, 5}},
@@ -155,7 +155,7 @@ func samples() []Command {
 		&SignOutUser{User: "u"},
 		&ChangePassword{Node: "n", User: "u", Hash: "h", If: 1},
 		&EndPass{Node: "n", User: "u", Pass: 1},
-		&PutUser{User{Name: "n", Groups: []string{"g"}, Hash: "h", By: "b", At: 1}, 2, "", nil, nil},
+		&PutUser{User{Name: "n", Groups: []string{"g"}, Hash: "h", By: "b", At: 1}, 2, "", nil, nil, nil},
 		&PutUser{User: User{Name: "n"}, Role: RoleAuthor},
 		&PutUser{User: User{Name: "n", Disabled: true}, Disabled: new(true), Suspend: []string{"t"}},
 		&RemoveUser{Name: "n", If: 1},

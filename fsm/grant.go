@@ -266,7 +266,8 @@ func (t *tx) dropGrantees(entries []Pair) {
 }
 
 // RemoveAppGrants deletes the grants for an app that was removed. Unlike RemoveGrant, authors may propose it, so it deletes only grants
-// for documents, without which no user gains access.
+// for documents, without which no user gains access. From feature level 17, it also deletes the app's secrets, and revokes the API tokens
+// that are only for the app, except the proposer's.
 type RemoveAppGrants struct {
 	App    string
 	Grants []string // their names; any that are gone are skipped
@@ -285,6 +286,19 @@ func (c *RemoveAppGrants) apply(t *tx) *Error {
 	for _, g := range grantsIn(t.txn) {
 		if g.Document != "" && slices.Contains(c.Grants, g.Name) {
 			t.del(tableGrants, g)
+		}
+	}
+	if levelIn(t.txn) < LevelHolders {
+		return nil
+	}
+
+	for _, s := range viewOf(t.txn).Secrets(AppSecret(c.App, "")) {
+		t.del(tableSecrets, s)
+	}
+	for _, k := range all[*Token](t.txn, tableTokens) {
+		isProposers := t.actor.Kind == ActorToken && t.actor.ID == k.ID
+		if k.IsOnlyFor(c.App) && k.usable(t.now) && !isProposers {
+			_ = (&RevokeToken{ID: k.ID}).apply(t) // The token exists.
 		}
 	}
 	return nil

@@ -2,6 +2,8 @@ package fsm
 
 import (
 	"fmt"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
 // JoinToken lets a limited number of machines join the cluster. Only the hash of its secret is stored.
@@ -16,6 +18,18 @@ type JoinToken struct {
 	Revoked Stamp
 	By      string
 	Born    Stamp
+
+	// From feature level 17:
+	SuspendedWith uint64 // as in Token
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (k *JoinToken) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, k, "Born") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (k *JoinToken) CodecDecodeSelf(d *codec.Decoder) {
+	type plain JoinToken
+	d.MustDecode((*plain)(k))
 }
 
 // JoinToken returns a join token, or nil.

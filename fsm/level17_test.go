@@ -17,6 +17,7 @@ func TestLevel17CommandsGiveTheirRecordedResults(t *testing.T) {
 	r.laterSettings(17)
 	r.order("before", false)
 	r.anyHost(false)
+	r.holders("before", false)
 	checkAttempts := r.formerDefaults()
 
 	r.toLevel(17)
@@ -24,6 +25,7 @@ func TestLevel17CommandsGiveTheirRecordedResults(t *testing.T) {
 	checkAttempts()
 	r.order("after", true)
 	r.anyHost(true)
+	r.holders("after", true)
 	r.laterSettings(17)
 	r.snapshot("end.snapshot.gz")
 	r.keep()

@@ -96,6 +96,7 @@ const (
 	levelOrder     = 17 // an all-of trigger returns to its order after a disturbance, and keeps its successes through an edit
 	LevelAnyHost   = 17 // an application can have the host *
 	LevelFileSites = 17 // an application's engine can be a library
+	LevelHolders   = 17 // join tokens end with their creator, tokens and secrets with their app, and a token's groups with its user's
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

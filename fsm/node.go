@@ -182,6 +182,8 @@ func usable(tok *JoinToken, id string, again bool, now Stamp) *Error {
 	case len(tok.UsedBy) >= tok.Uses:
 		return refuse(CodeExhausted, "join token %s is used up (%d of %d): make a new one with: usher join-token create",
 			id, len(tok.UsedBy), tok.Uses)
+	case tok.SuspendedWith != 0:
+		return refuse(CodeRevoked, "join token %s is suspended, because its creator is disabled: make a new one with: usher join-token create", id)
 	}
 	return nil
 }

@@ -45,6 +45,15 @@ func (t *Token) CodecDecodeSelf(d *codec.Decoder) {
 // Scoped reports whether the token is limited to certain documents, nodes or tasks.
 func (t *Token) Scoped() bool { return len(t.Documents)+len(t.Tags)+len(t.Tasks) > 0 }
 
+// IsOnlyFor reports whether the token's scope has nothing but the files, the data and the document of one app.
+func (t *Token) IsOnlyFor(app string) bool {
+	isOther := func(pattern string) bool {
+		isFile := strings.HasPrefix(pattern, appsLibrary+"/"+app+"/") || strings.HasPrefix(pattern, appDataLibrary+"/"+app+"/")
+		return !isFile && pattern != AppsEngine+":"+app
+	}
+	return len(t.Documents) > 0 && len(t.Tags)+len(t.Tasks) == 0 && !slices.ContainsFunc(t.Documents, isOther)
+}
+
 // TokenUse records when an API token was last used, accurate to a few minutes.
 type TokenUse struct {
 	Meta

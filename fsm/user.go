@@ -67,7 +67,10 @@ type PutUser struct {
 
 	// From feature level 16:
 	Disabled *bool    // nil keeps the user as enabled or disabled
-	Suspend  []string // the IDs of API tokens that are invalid while the user is disabled
+	Suspend  []string // the IDs of API tokens and, from feature level 17, of join tokens that are invalid while the user is disabled
+
+	// From feature level 17. The proposer finds these, because comparing groups needs Unicode's normalization.
+	TokenGroups []Pair // the groups that user tokens lose, by the token's ID
 }
 
 // CodecEncodeSelf implements codec.Selfer.
@@ -85,6 +88,9 @@ func (c *PutUser) auditSummary() (string, string) {
 }
 
 func (c *PutUser) level() uint32 {
+	if len(c.TokenGroups) > 0 {
+		return LevelHolders
+	}
 	if c.Disabled != nil {
 		return LevelLeavers
 	}
@@ -138,6 +144,9 @@ func (c *PutUser) apply(t *tx) *Error {
 	if row.Disabled || wasDisabled {
 		t.suspendTokens(&row, c.Suspend)
 	}
+	if len(c.TokenGroups) > 0 && levelIn(t.txn) >= LevelHolders {
+		t.dropTokenGroups(c.TokenGroups)
+	}
 	if roles != TextKey(SignInRoles).In(viewOf(t.txn)) && len(t.changes) < maxChanges { // The audit log shortens a long setting.
 		t.changes = append(t.changes, Change{Field: "role", After: string(c.Role)})
 	}
@@ -145,21 +154,47 @@ func (c *PutUser) apply(t *tx) *Error {
 	return nil
 }
 
-// suspendTokens suspends the API tokens with the given IDs if a user is disabled, and otherwise resumes all that were suspended with them.
+// suspendTokens suspends the tokens with the given IDs if a user is disabled, and otherwise resumes all that were suspended with them.
 func (t *tx) suspendTokens(u *User, ids []string) {
+	suspension := func(id string, with uint64) uint64 {
+		switch {
+		case u.Disabled && with == 0 && slices.Contains(ids, id):
+			return u.Created
+		case !u.Disabled && with == u.Created:
+			return 0
+		}
+		return with
+	}
+
 	for _, old := range all[*Token](t.txn, tableTokens) {
 		row := *old
-		switch {
-		case u.Disabled && old.SuspendedWith == 0 && slices.Contains(ids, old.ID):
-			row.SuspendedWith, row.SignedOut = u.Created, t.now
-		case !u.Disabled && old.SuspendedWith == u.Created:
-			row.SuspendedWith = 0
-		default:
-			continue
+		row.Modified, row.SuspendedWith = t.rev, suspension(old.ID, old.SuspendedWith)
+		if u.Disabled {
+			row.SignedOut = t.now
 		}
+		if row.SuspendedWith != old.SuspendedWith {
+			t.put(tableTokens, &row)
+		}
+	}
 
-		row.Modified = t.rev
-		t.put(tableTokens, &row)
+	for _, old := range all[*JoinToken](t.txn, tableJoinTokens) {
+		row := *old
+		row.Modified, row.SuspendedWith = t.rev, suspension(old.ID, old.SuspendedWith)
+		if row.SuspendedWith != old.SuspendedWith && levelIn(t.txn) >= LevelHolders {
+			t.put(tableJoinTokens, &row)
+		}
+	}
+}
+
+// dropTokenGroups takes groups from user tokens; see PutUser.TokenGroups.
+func (t *tx) dropTokenGroups(lost []Pair) {
+	for _, old := range all[*UserToken](t.txn, tableUserTokens) {
+		row := *old
+		row.Groups = slices.DeleteFunc(slices.Clone(old.Groups), func(group string) bool { return slices.Contains(lost, Pair{old.ID, group}) })
+		if len(row.Groups) < len(old.Groups) {
+			row.Meta = t.changed(old.Meta)
+			t.put(tableUserTokens, &row)
+		}
 	}
 }
 
@@ -198,7 +233,7 @@ type RemoveUser struct {
 	Grantees []Pair   // entries of Grant.To to drop, by application; a grant stays even if it then names nobody
 	Roles    []string // entries of sign_in.roles to drop
 	KeepRole bool     // keep the user's own entry of sign_in.roles
-	Tokens   []string // the IDs of API tokens and of further user tokens to revoke
+	Tokens   []string // the IDs of API tokens, further user tokens and, from feature level 17, join tokens to revoke
 }
 
 // CodecEncodeSelf implements codec.Selfer.
@@ -241,6 +276,9 @@ func (c *RemoveUser) apply(t *tx) *Error {
 	t.revokeUserTokens(func(k *UserToken) bool { return slices.Contains(c.Tokens, k.ID) })
 	for _, id := range c.Tokens {
 		_ = (&RevokeToken{ID: id}).apply(t) // It rejects only an ID that no API token has.
+		if levelIn(t.txn) >= LevelHolders {
+			_ = (&RevokeJoinToken{ID: id}).apply(t)
+		}
 	}
 	return nil
 }

@@ -110,6 +110,8 @@ type Config struct {
 	// SessionsFrom returns the first n local sessions from an ID on, and the number of all others. If it is nil, each page of a list
 	// reads all sessions.
 	SessionsFrom func(id string, n int) (page []api.Session, others int)
+	// LockedFor is door.Door.LockedFor. It may be nil.
+	LockedFor func(ctx context.Context, provider, subject string) time.Duration
 	// TurnedAway returns the users who were denied a session at this node's door in the last 24 hours.
 	TurnedAway func() []api.TurnedAway
 	// Inventory holds the document lists of all engines, and Engines returns this node's engines.
@@ -244,18 +246,18 @@ func New(cfg Config) *Server {
 		ConsoleURL: cfg.ConsoleURL, FirstLink: cfg.FirstLink, ConsoleSealer: cfg.ConsoleSealer, UserSealer: cfg.UserSealer, Rand: cfg.Rand,
 		TLSPort: cfg.TLSPort,
 	})
-	accessDeps := access.Deps{
-		Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider,
-		TLSPort:     cfg.TLSPort,
-		TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, Files: cfg.Files, NewProviderKey: cfg.NewProviderKey,
-		ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses,
-	}
 	sessionDeps := sessions.Deps{
 		SessionsFrom: cfg.SessionsFrom,
 		Overview:     summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
 		Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort, Files: cfg.Files, Seal: cfg.Seal,
 		ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
 		AppData: cfg.AppData, PageLife: cfg.PageLife,
+	}
+	accessDeps := access.Deps{
+		Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider,
+		TLSPort: cfg.TLSPort, LockedFor: cfg.LockedFor, SessionsOf: sessionDeps.SessionsOf,
+		TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, Files: cfg.Files, NewProviderKey: cfg.NewProviderKey,
+		ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses,
 	}
 	removals := removal.Checker{Overview: summary, Files: cfg.Files, TaskRules: cfg.TaskRules, RulesLeftEmpty: cfg.RulesLeftEmpty}
 	routes := slices.Concat(
@@ -286,7 +288,8 @@ func New(cfg Config) *Server {
 	)
 	server := rest.New(rest.Config{
 		Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics,
-		Console: cfg.Console, Endings: sessionDeps.Endings, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
+		Console: cfg.Console, Endings: sessionDeps.Endings, OutOfContact: accessDeps.OutOfContact,
+		Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
 		Opened: cfg.Opened, TLSPort: cfg.TLSPort, StatusDigest: summary.StatusDigest, Documents: sessionDeps.DocumentKeys,
 		Checks: []rest.Check{cfg.checkPorts, sessions.EngineReviewer{Overview: summary, TryEngines: cfg.TryEngines}.Judge, removals.Judge},
 	}, routes)

@@ -446,6 +446,7 @@ func accessTable() map[string]accessRule {
 		"DELETE /v1/user-tokens/{id}":          {role: admins},
 		"GET /v1/users":                        {role: anyone},
 		"GET /v1/users/{user}":                 {role: anyone},
+		"GET /v1/users/{user}/access":          {role: anyone},
 		"PUT /v1/users/{user}":                 {role: admins},
 		"DELETE /v1/users/{user}":              {role: admins},
 

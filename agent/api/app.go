@@ -195,7 +195,7 @@ func DiscardingOutput(ctx context.Context) context.Context {
 
 // AppRemoval is the body of POST /v1/apps/{app}/remove.
 type AppRemoval struct {
-	KeepData bool `json:"keep_data,omitempty"` // also keeps its grants
+	KeepData bool `json:"keep_data,omitempty"` // also keeps its grants and tokens
 }
 
 func appPath(name string) string { return "/v1/apps/" + segment(name) }

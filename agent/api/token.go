@@ -16,6 +16,9 @@ const (
 	TokenSuspended = "suspended" // invalid until its local user is enabled
 )
 
+// Lasts reports whether a token in the given state is valid, or can become valid again.
+func Lasts(state string) bool { return state == TokenValid || state == TokenSuspended }
+
 // JoinToken lets machines join the cluster. Its secret is shown only once, in the NewJoinToken response.
 type JoinToken struct {
 	Meta

@@ -34,6 +34,51 @@ type User struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
+// UserAccess is what one person holds and can open. The name may be that of a provider's user.
+type UserAccess struct {
+	Meta
+	Name   string   `json:"name"`
+	Local  bool     `json:"local"`  // a local user has this name
+	Groups []string `json:"groups"` // a local user's, or else those that the request has named
+	Role   string   `json:"role,omitempty"`
+	Rule   string   `json:"rule,omitempty"` // the entry of sign_in.roles that gives the role
+
+	Disabled    bool      `json:"disabled,omitempty"`
+	LockedUntil time.Time `json:"locked_until,omitzero"` // no password of this local user is checked until then, after too many wrong ones
+
+	Grants   []string    `json:"grants"` // the names of the grants that name this user
+	Places   []UserPlace `json:"places"`
+	Seats    []Seat      `json:"seats"`
+	Sessions []Session   `json:"sessions"`          // at most 1,000
+	Missing  []Ref       `json:"missing,omitempty"` // the nodes that did not list their sessions
+
+	Tokens *HeldTokens `json:"tokens,omitempty"` // only for an administrator
+
+	Notes []string `json:"notes,omitempty"` // what is withheld from the caller, and what the cluster does not know
+}
+
+// UserPlace is the doors' decision for one user on an application or, with Document or Path, on the part that a grant names.
+type UserPlace struct {
+	Application string `json:"application"`
+	Document    string `json:"document,omitempty"`
+	Path        string `json:"path,omitempty"`
+	Open        bool   `json:"open"`              // false for a path that is reserved for others
+	Grant       string `json:"grant,omitempty"`   // the grant that opens it; absent if it needs none
+	Limited     bool   `json:"limited,omitempty"` // as in Audience
+}
+
+// HeldTokens are the valid and suspended tokens that are in a user's name, or that the user has created, directly or with another token.
+type HeldTokens struct {
+	API  []Token     `json:"api,omitempty"`
+	User []UserToken `json:"user,omitempty"`
+	Join []JoinToken `json:"join,omitempty"`
+}
+
+// UserAccess returns what a user holds and can open. It takes InGroups.
+func (c *Client) UserAccess(ctx context.Context, name string, opts ...Option) (UserAccess, error) {
+	return get[UserAccess](ctx, c, "/v1/users/"+segment(name)+"/access", opts)
+}
+
 // Users lists the local users, sorted by name.
 func (c *Client) Users(ctx context.Context, opts ...Option) (List[User], error) {
 	return get[List[User]](ctx, c, "/v1/users", opts)
@@ -61,7 +106,7 @@ type UserRemoval struct {
 }
 
 // RemoveUserWith removes a local user and signs the user out. It drops the name from grants and roles, and revokes the tokens that are
-// named after the user and the admin tokens that the user has created, except the caller's. It takes Preview.
+// named after the user and the admin and join tokens that the user has created, except the caller's. It takes Preview.
 func (c *Client) RemoveUserWith(ctx context.Context, name string, how UserRemoval, opts ...Option) error {
 	opts = slices.Clip(opts)
 	if how.KeepAccess {

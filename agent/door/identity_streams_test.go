@@ -3,9 +3,11 @@ package door
 import (
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // byToken makes the cookie id identify users, and returns a browser with a token for ada that expires after life.
@@ -168,6 +170,47 @@ func TestPreflightsPassOnlyIfEnabledAndRevealNoContent(t *testing.T) {
 			expect(false, http.MethodOptions, "data", preflight...)
 			expect(false, http.MethodOptions, "", append(preflight, "X-HTTP-Method-Override", "DELETE")...)
 			expect(false, http.MethodGet, "", preflight...)
+		})
+	}
+}
+
+func TestOnlyAProxysTokenKeepsAStreamBeyondItsExpiry(t *testing.T) {
+	const tokenLife, streamLife = time.Minute, time.Hour
+	for _, tt := range []struct {
+		name, header, trusted string
+		lasts                 time.Duration
+	}{
+		{"a proxy's header", "X-Assertion", "10.9.0.0/16", streamLife},
+		{"the same header from another network", "X-Assertion", "10.8.0.0/16", tokenLife},
+		{"Authorization", "Authorization", "10.9.0.0/16", tokenLife},
+		{"a cookie", "Cookie", "10.9.0.0/16", tokenLife},
+	} {
+		bubble(t, 2, func(s *testCluster) {
+			value := "ada"
+			s.change(func(c *Settings) {
+				c.User, c.TrustedNetworks = UserHeader(tt.header, false), prefixes(tt.trusted)
+				if tt.header == "Cookie" {
+					c.User, value = UserCookie("id"), "id=ada"
+				}
+				c.User.StreamLife = streamLife
+				c.User.Identify = func(name string) (string, time.Time, error) { return name, time.Now().Add(tokenLife), nil }
+				c.Session.IdleTimeout = 2 * streamLife
+			})
+			for _, nd := range s.nodes {
+				nd.engine.on(echoAt("/ws"))
+			}
+			b := s.browser()
+			defer b.closeConnections()
+			w, _, err := b.dial(s.nodes[0], "/ws", tt.header, value)
+			testkit.OK(t, err)
+			defer w.CloseNow()
+
+			time.Sleep(tt.lasts - 2*noteAgain*time.Second)
+			w.say(t, "still here")
+			time.Sleep(3 * noteAgain * time.Second)
+			if synctest.Wait(); len(w.code) == 0 {
+				t.Errorf("%s: the WebSocket is still open after %s", tt.name, tt.lasts)
+			}
 		})
 	}
 }

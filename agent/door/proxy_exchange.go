@@ -60,6 +60,10 @@ func (d *Door) handleUser(c *serve.Conn, q *http1.Request) {
 }
 
 func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
+	if !d.startWait.isOver.Load() {
+		d.awaitState(q)
+	}
+
 	r := d.readUser(c.Net().(*clientConn), q)
 	defer r.free()
 	if stream, ok := r.conn.Conn.(*h2.Conn); ok {

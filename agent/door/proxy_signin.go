@@ -1,17 +1,21 @@
 package door
 
 import (
+	"cmp"
+	"context"
 	"io"
 	"maps"
 	"net/http"
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement"
@@ -139,6 +143,11 @@ func (x *exchange) reportOpening() {
 	if k, _ := x.d.passOf(x.req); k != nil {
 		x.d.signIn.ReportMembership(x.r.Context(), signin.Membership{User: k.pass.Name, In: k.in, Opens: true})
 	}
+}
+
+// LockedFor returns how long it takes until the passwords of a provider's subject are checked again.
+func (d *Door) LockedFor(ctx context.Context, provider, subject string) time.Duration {
+	return d.signIn.LockedFor(ctx, cmp.Or(d.cfg.Directory(), new(peers.Directory)), signin.HashAccount(provider, subject))
 }
 
 // endSignIns ends the local sessions of users who have signed out. For expired sign-ins, it ends only the WebSockets and event

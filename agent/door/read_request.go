@@ -66,7 +66,7 @@ type request struct {
 	signedIn *knownPass    // the user's sign-in cookie or token
 	refused  *page.Problem // why the request must not be forwarded, or nil
 
-	tokenEnds time.Time               // when the JWT that identifies the user expires; zero for other sources of users
+	tokenEnds time.Time               // see streamEnd, for the user's JWT; zero for other sources of users
 	inGroup   func(group string) bool // the user's groups according to a forward authentication service, or nil
 
 	grants *grant.Holder // the user's grants; nil if there are none or they were not looked up

@@ -32,6 +32,9 @@ type UserSettings struct {
 	proxied bool
 	service *authService // if set, it is used instead of a header or cookie
 
+	// StreamLife is how long a stream may stay open after the last valid token that a proxy has added. See streamEnd.
+	StreamLife time.Duration
+
 	Required bool     // requests in which the header or cookie names no user are refused
 	Identify Identify // if set, it overrides Config.Identify
 }
@@ -115,8 +118,25 @@ func (d *Door) identifyUser(r *request) *page.Problem {
 		return u.refuseAnonymous()
 	}
 
-	r.user, r.tokenEnds = name, ends
+	r.user, r.tokenEnds = name, r.streamEnd(ends, d.wall)
 	return nil
+}
+
+// streamEnd returns until when a token that expires at ends keeps the streams of its session open. A proxy signs short-lived tokens, and
+// cannot add a newer one to a WebSocket. A client that holds its own token, in Authorization or a cookie, can send a request instead.
+func (r *request) streamEnd(ends time.Time, now func() time.Time) time.Time {
+	u := &r.set.User
+	isFromProxy := r.client.trusted && u.cookie == "" && u.lower != "authorization"
+	if ends.IsZero() || !isFromProxy {
+		return ends
+	}
+
+	// Rounding spares the session's owner a renewal in every second.
+	extended := now().Truncate(noteAgain * time.Second).Add(u.StreamLife)
+	if extended.After(ends) {
+		return extended
+	}
+	return ends
 }
 
 // userValue returns the value of the header or cookie that identifies the user, and how often it occurs.
@@ -487,7 +507,9 @@ func (c *clientConn) programPass(d *Door, r *request, token []byte) (*knownPass,
 		mark: &session.SignIn{ID: p.ID, Revision: session.ProgramRevision, Until: p.Until.Unix()},
 	}
 	k.verified = r.began
-	k.noteGroups(r, func(group string) bool { return slices.Contains(p.Groups, group) })
+	k.noteGroups(r, func(group string) bool {
+		return slices.Contains(p.Groups, group) && d.signOuts().TokenKeeps(p.ID, group)
+	})
 	c.program = k
 	return k, nil
 }

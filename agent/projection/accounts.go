@@ -101,8 +101,7 @@ func (a *accounts) SignIn(ctx context.Context, name, password string, try func(s
 func (a *accounts) checkPassword(ctx context.Context, name string, row *fsm.User, password string, try func(subject string) error) error {
 	subject, hash := account.Nobody(name), ""
 	if row != nil {
-		// Wrong guesses count against the password, so that a new one ends the lockout of a user who has forgotten the old one.
-		subject, hash = account.LocalPrefix+row.Name+" "+row.Hash, row.Hash
+		subject, hash = GuessedSubject(row), row.Hash
 	}
 	if err := try(subject); err != nil {
 		return err
@@ -116,6 +115,10 @@ func (a *accounts) checkPassword(ctx context.Context, name string, row *fsm.User
 	}
 	return nil
 }
+
+// GuessedSubject returns the subject under which the doors count a local user's wrong passwords. It includes the password, so that a new
+// one ends the lockout of a user who has forgotten the old one.
+func GuessedSubject(u *fsm.User) string { return account.LocalPrefix + u.Name + " " + u.Hash }
 
 // CanChangePassword implements signin.PasswordChanger.
 func (a *accounts) CanChangePassword(subject string) bool {

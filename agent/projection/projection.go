@@ -67,7 +67,8 @@ type Config struct {
 	Shared    func(host string) bool
 	TLSPort   int              // the port of a door with TLS of its own, and otherwise 0
 	Passwords *password.Hasher // for local users
-	// AwaitBoot is the number of this start if the node has no cached state, and otherwise 0. Such a node replays the cluster's
+	Boot      uint64           // the number of this start
+	// AwaitBoot is Boot if the node has no cached state, and otherwise 0. Such a node replays the cluster's
 	// history, in which nodes and access rules are missing, so the door stays closed until the state records this start.
 	AwaitBoot uint64
 	// OwnState is true if the node has read its state from its own disk, and has no reason to distrust it.
@@ -110,9 +111,12 @@ type Projection struct {
 	inventory *inventory.Inventory
 	portal    portalCache
 
+	boot      uint64
 	awaitBoot uint64
-	current   atomic.Bool   // the directory and settings are up to date
-	opened    chan struct{} // closed when current is set
+	current   atomic.Bool     // the directory and settings are up to date
+	opened    chan struct{}   // closed when current is set
+	caughtUp  context.Context // see CaughtUp
+	catchUp   context.CancelFunc
 
 	refreshing  sync.Mutex // guards inputs, pastHistory and engines
 	pastHistory bool       // the state is at least as new as this node's own; it never becomes false again
@@ -148,8 +152,9 @@ func New(c Config) *Projection {
 		Node: c.Node, gossip: c.Gossip, leader: c.Leader, port: c.Port, egress: c.Egress, vault: c.Vault,
 		ring: c.Ring, passRing: c.PassRing,
 		engines: c.Engines, level: c.Level, certificate: c.Certificate, shared: c.Shared, passwords: c.Passwords,
-		inventory: c.Inventory, awaitBoot: c.AwaitBoot, opened: make(chan struct{}), tlsPort: c.TLSPort,
+		inventory: c.Inventory, boot: c.Boot, awaitBoot: c.AwaitBoot, opened: make(chan struct{}), tlsPort: c.TLSPort,
 	}
+	p.caughtUp, p.catchUp = context.WithCancel(context.Background())
 	if c.Level != nil {
 		p.startLevel = c.Level.Get()
 	}
@@ -280,7 +285,13 @@ func (p *Projection) refresh(v fsm.View) {
 	if mayOpen && !p.current.Swap(true) {
 		close(p.opened)
 	}
+	if self != nil && self.Boot >= p.boot {
+		p.catchUp()
+	}
 }
+
+// CaughtUp is closed once the door has a state that records this start, and so everything that has changed while the node was down.
+func (p *Projection) CaughtUp() <-chan struct{} { return p.caughtUp.Done() }
 
 // owners maps engine names to their applications. The door looks this up for every request, so each name is matched against the
 // patterns on first use and then cached. This also covers nodes that join later.

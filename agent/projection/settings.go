@@ -259,6 +259,7 @@ func userField(v fsm.View, a *fsm.Application) (field door.UserSettings) {
 		field = door.UserCookie(cookie)
 	case source == fsm.SourceJWT:
 		field = door.UserHeader(fsm.UserJWTHeader.In(v), false)
+		field.StreamLife = fsm.SignInLife.In(v)
 	default:
 		return field
 	}

@@ -170,7 +170,9 @@ func (p *Projection) refreshSignOuts(v fsm.View) {
 	for _, l := range v.Logouts() {
 		outs.Logouts[l.Of] = l.Modified
 	}
+	outs.Tokens = map[uint64]func(string) bool{}
 	for _, k := range tokens {
+		outs.Tokens[tokenNumber(k)] = grant.MemberOf(k.Groups)
 		if k.Revoked != 0 || grant.IsDisabled(v, k.User) {
 			outs.Passes[tokenNumber(k)] = true
 		}

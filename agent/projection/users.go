@@ -76,8 +76,9 @@ func (p *Projection) newIdentifier(v fsm.View) *user.Identifier {
 	return user.New(user.Config{
 		Token: readsTokens(v), Algorithms: fsm.UserJWTAlgorithms.In(v), Claim: fsm.UserJWTClaim.In(v),
 		Audience: fsm.UserJWTAudience.In(v), Issuer: fsm.UserJWTIssuer.In(v), IgnoreCase: fsm.UserIgnoreCase.In(v),
-		OnMissingAudience: func() {
-			p.Notices.Set(noticeAudience, "a user's token was refused because it names an audience; set user.jwt_audience", p.Now())
+		OnOtherAudience: func(named []string) {
+			text := fmt.Sprintf("a user's token was refused because its audience is %.128q; check user.jwt_audience", strings.Join(named, ", "))
+			p.Notices.Set(noticeAudience, text, p.Now())
 		},
 	}, p.userKeys, p.Now)
 }

@@ -214,6 +214,7 @@ func commandLines(imports string) []commandLine {
 		{"user-set", []string{"user", "set", "night", "--group", "guests", "--group", "finance"}},
 		{"user-set-role", []string{"user", "set", "night", "--role", "author"}},
 		{"user-password", []string{"user", "password", "night", "--password-file", "testdata/password.txt"}},
+		{"user-show", []string{"user", "show", "night"}},
 		{"user-list", []string{"user", "list"}},
 		{"user-disable", []string{"user", "disable", "night"}},
 		{"user-enable", []string{"user", "enable", "night"}},

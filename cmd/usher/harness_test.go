@@ -738,6 +738,20 @@ func (a *fakeAPI) fillProviders() {
 	night := api.User{Row: api.Row{Etag: "9"}, Name: "night", Groups: []string{"guests"}, By: "local:root", At: commandtest.Ago(time.Hour)}
 	a.on("GET /v1/users", api.List[api.User]{Items: []api.User{night}})
 	a.on("GET /v1/users/night", night)
+	a.on("GET /v1/users/night/access", api.UserAccess{
+		Name: "night", Local: true, Groups: night.Groups, Role: "viewer", Rule: "local:night=viewer", LockedUntil: commandtest.Ago(-time.Hour / 2),
+		Grants: []string{"wiki"},
+		Places: []api.UserPlace{
+			{Application: "news", Open: true, Limited: true}, {Application: "wiki", Document: "*", Open: true, Grant: "wiki"},
+			{Application: "wiki", Path: "/payroll/*"},
+		},
+		Seats:    []api.Seat{{Kind: "named", State: api.SeatInUse, User: "night", Since: night.At}},
+		Sessions: []api.Session{},
+		Tokens: &api.HeldTokens{
+			API:  []api.Token{{ID: "0123456789abcdef", Name: "night", Role: "viewer", State: api.TokenValid, By: "local:root"}},
+			Join: []api.JoinToken{{ID: "fedcba9876543210", State: api.TokenSuspended, Expires: commandtest.Ago(-time.Hour), By: "user:own/night"}},
+		},
+	})
 	export := api.UserToken{
 		ID: "k7qm2xwa", User: "ada@corp.example", Groups: []string{"finance"},
 		Application: "default", Note: "nightly export", State: api.TokenValid,

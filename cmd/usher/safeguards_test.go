@@ -114,6 +114,11 @@ func accessSafeguards() []safeguard {
 		console: shows(opened("users/ada/remove"), "revokes the API token ada", "Remove the user ada?"),
 		file:    shows(applied("users: {}", "--prune", "--dry-run"), "revokes the API token ada", "- users/ada"),
 	}, {
+		name: "a user's groups are replaced", from: "access.nextGroups",
+		given:   slices.Concat(withLeaver, []siteAction{mustRun("user set ada --add-group audit")}),
+		command: shows(typed("user set ada --group other"), "take ada out of", asksFirst),
+		console: because("the form shows the present groups"), file: because("the plan shows the present groups"),
+	}, {
 		name: "a user is signed out", from: "access.userSignOut console.signUserOut console.signUserOutDialog", given: withLeaver,
 		command: shows(script("user sign-out ada --yes"), "usher token revoke", "no session has the user name", succeeded),
 		console: shows(submitted("sign-user-out", "user=ada"), "usher token revoke", "no open session had this user name"),

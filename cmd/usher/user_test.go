@@ -49,3 +49,42 @@ func TestRoleFlagRefusesUnknownRolesAndNamesAnEntryThatWins(t *testing.T) {
 	expectParts(t, "removed", runCommand(t, f, server, "user", "set", "ada", "--role", ""),
 		[]string{`{"groups":["it"],"role":"none"}`}, nil)
 }
+
+func TestUserSetAddsAndRemovesGroupsAndKeepsTheOthers(t *testing.T) {
+	f, server := newFixture(t), newFakeAPI(t)
+	ada := api.User{Name: "ada", Groups: []string{"it", "staff"}}
+	server.on("GET /v1/users/ada", ada)
+	server.on("PUT /v1/users/ada", ada)
+
+	for flags, want := range map[string]string{
+		"--add-group hr --add-group IT":    `{"groups":["it","staff","hr"]}`,
+		"--remove-group Staff":             `{"groups":["it"]}`,
+		"--remove-group hr":                "is not in the group hr",
+		"--group hr":                       `{"groups":["hr"]}`,
+		"--group hr --add-group it":        "exit 2",
+		"--add-group hr --remove-group HR": "exit 2",
+		"--add-group hr --remove-group it": `{"groups":["staff","hr"]}`,
+	} {
+		expectParts(t, flags, runCommand(t, f, server, append([]string{"user", "set", "ada"}, strings.Fields(flags)...)...), []string{want}, nil)
+	}
+}
+
+func TestUserSetAsksAtATerminalBeforeGroupDropsOne(t *testing.T) {
+	for _, tt := range []struct {
+		flags, typed   string
+		asks, isStored bool
+	}{
+		{"--group hr", "n", true, false}, {"--group hr", "y", true, true}, {"--group hr --yes", "", false, true},
+		{"--group hr --group it", "", false, true}, {"--remove-group it", "", false, true},
+	} {
+		f, server := newFixture(t), newFakeAPI(t)
+		server.on("GET /v1/users/ada", api.User{Name: "ada", Groups: []string{"it"}})
+		server.on("PUT /v1/users/ada", api.User{Name: "ada"})
+		f.Terminal.In, f.Stdin = true, strings.NewReader(tt.typed+"\n")
+
+		got := runCommand(t, f, server, append([]string{"user", "set", "ada"}, strings.Fields(tt.flags)...)...)
+		if strings.Contains(got, "take ada out of it?") != tt.asks || strings.Contains(got, "PUT") != tt.isStored {
+			t.Errorf("%s, answered with %q: want a question: %t, and a change: %t, in:\n%s", tt.flags, tt.typed, tt.asks, tt.isStored, got)
+		}
+	}
+}

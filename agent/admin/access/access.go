@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/overview"
@@ -15,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Deps holds the dependencies of this package. All are required. admin.Config describes those that the agent provides.
+// Deps holds the dependencies of this package. All but LockedFor are required. admin.Config describes those that the agent provides.
 type Deps struct {
 	Overview         *overview.Service
 	Rand             io.Reader
@@ -29,6 +30,8 @@ type Deps struct {
 	HashPassword     func(ctx context.Context, password string) (string, error)
 	HostProblems     func(fsm.View, *fsm.Application) []string
 	Accesses         func(record.Query) (record.Found, error)
+	LockedFor        func(ctx context.Context, provider, subject string) time.Duration
+	SessionsOf       func(c *rest.Call, v fsm.View, user string) api.List[api.Session]
 	TLSPort          int
 	Files            logarchive.Opener
 }

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -27,47 +28,60 @@ type Leaver struct {
 // RemovalScope says what the removal of a user may end.
 type RemovalScope struct {
 	Grants, Roles bool
-	Tokens        bool // those that are named after the user, and the admin tokens that the user has created
+	Tokens        bool // those that are named after the user, and the admin and join tokens that the user has created
 	AllTokens     bool // all that the user may hold
 }
 
-// Removal returns the command that removes the user, and sentences that say what ends with the user.
+// Removal returns the command that removes the user, and sentences that say what ends with the user, and which rules and seats stay.
 func (l Leaver) Removal(scope RemovalScope) (cmd *fsm.RemoveUser, effects []string) {
 	cmd = &fsm.RemoveUser{Name: l.Name}
+	held := l.holdings()
 
 	// While local users cannot sign in, the name is that of a provider's user.
 	ownsName := grant.UsesPasswordForm(l.Config)
 	if ownsName && scope.Grants {
-		effects = l.dropGrantees(cmd)
+		effects = l.dropGrantees(cmd, held.Grants)
 	}
 	if ownsName && scope.Roles {
-		cmd.Roles = grant.RolesByName(l.Config, l.Name)
+		cmd.Roles = held.Roles
 	}
 	for _, entry := range cmd.Roles {
 		effects = append(effects, l.T("removing user %s drops %s from sign_in.roles", l.Name, entry))
 	}
-	if !scope.Tokens {
-		return cmd, effects
+	if scope.Tokens {
+		effects = append(effects, l.revoke(cmd, l.ending(held.Tokens, scope.AllTokens))...)
 	}
+	for _, r := range held.Rules {
+		effects = append(effects, l.T("rule %s has the name %s, and would apply to a later user of that name", r.Name, l.Name))
+	}
+	return cmd, append(effects, l.keptSeats(held.Seats)...)
+}
 
-	for _, t := range l.apiTokens(scope.AllTokens) {
+func (l Leaver) holdings() Holdings {
+	return HoldingsOf(l.Stored, l.Config, Holder{User: l.Name}, l.Now)
+}
+
+// revoke adds tokens to cmd, and describes that.
+func (l Leaver) revoke(cmd *fsm.RemoveUser, tokens api.HeldTokens) (effects []string) {
+	for _, t := range tokens.API {
 		cmd.Tokens = append(cmd.Tokens, t.ID)
 		effects = append(effects, l.T("removing user %s revokes the API token %s (%s, role %s)", l.Name, t.Name, t.ID, t.Role))
 	}
-	_, ofPrograms := tokensOf(l.Stored, l.Name, l.Now)
-	for _, t := range ofPrograms {
-		if scope.AllTokens || t.User == l.Name {
-			cmd.Tokens = append(cmd.Tokens, t.ID)
-			effects = append(effects, l.T("removing user %s revokes the token %s for programs of %s", l.Name, t.ID, t.User))
-		}
+	for _, t := range tokens.User {
+		cmd.Tokens = append(cmd.Tokens, t.ID)
+		effects = append(effects, l.T("removing user %s revokes the token %s for programs of %s", l.Name, t.ID, t.User))
 	}
-	return cmd, effects
+	for _, t := range tokens.Join {
+		cmd.Tokens = append(cmd.Tokens, t.ID)
+		effects = append(effects, l.T("removing user %s revokes the join token %s", l.Name, t.ID))
+	}
+	return effects
 }
 
 // dropGrantees adds the user's entries in grants to cmd, and describes that.
-func (l Leaver) dropGrantees(cmd *fsm.RemoveUser) (effects []string) {
+func (l Leaver) dropGrantees(cmd *fsm.RemoveUser, grants []*fsm.Grant) (effects []string) {
 	var shared, emptied []string
-	for _, g := range l.Config.Grants() {
+	for _, g := range grants {
 		entries := grant.Grantees(l.Config, g, l.Name)
 		for _, to := range entries {
 			if pair := (fsm.Pair{Key: g.Application, Value: to}); !slices.Contains(cmd.Grantees, pair) {
@@ -75,11 +89,9 @@ func (l Leaver) dropGrantees(cmd *fsm.RemoveUser) (effects []string) {
 			}
 		}
 
-		switch len(entries) {
-		case 0:
-		case len(g.To):
+		if len(entries) == len(g.To) {
 			emptied = append(emptied, g.Name)
-		default:
+		} else {
 			shared = append(shared, g.Name)
 		}
 	}
@@ -105,54 +117,81 @@ func (l Leaver) SetDisabled(cmd *fsm.PutUser, disabled *bool) (effects []string)
 	if !*disabled {
 		return nil
 	}
-	for _, t := range l.apiTokens(false) {
+
+	tokens := l.ending(l.holdings().Tokens, false)
+	for _, t := range tokens.API {
 		cmd.Suspend = append(cmd.Suspend, t.ID)
 		effects = append(effects, l.T("disabling user %s suspends the API token %s (%s, role %s)", l.Name, t.Name, t.ID, t.Role))
+	}
+	for _, t := range tokens.Join {
+		cmd.Suspend = append(cmd.Suspend, t.ID)
+		effects = append(effects, l.T("disabling user %s suspends the join token %s", l.Name, t.ID))
 	}
 	return effects
 }
 
-// apiTokens returns the API tokens that end with the user, or with all, every one that the user may hold. The caller's is never among them.
-func (l Leaver) apiTokens(all bool) []api.Token {
-	isProvidersUser := fsm.SignInProvider.In(l.Config) != "" && !grant.UsesPasswordForm(l.Config)
-	own, _ := tokensOf(l.Stored, l.Name, l.Now)
-	return slices.DeleteFunc(own, func(t api.Token) bool {
-		isCallers := l.Caller.Kind == fsm.ActorToken && l.Caller.ID == t.ID
-		isNamed := strings.EqualFold(t.Name, l.Name)
-		isNamesakes := isNamed && t.Name != l.Name && l.Stored.User(t.Name) != nil // such as ben's, if Ben leaves
-		ends := !isProvidersUser && !isNamesakes && (isNamed || t.Role == string(fsm.RoleAdmin))
-		return isCallers || !ends && !all
-	})
+// DropGroups makes cmd take the groups that the user loses from the user's tokens too, and describes that.
+func (l Leaver) DropGroups(cmd *fsm.PutUser) (effects []string) {
+	old := l.Stored.User(l.Name)
+	if old == nil || l.isProvidersUser() || l.Stored.FeatureLevel() < fsm.LevelHolders {
+		return nil
+	}
+	lost := grant.Lost(old.Groups, cmd.User.Groups)
+	if len(lost) == 0 {
+		return nil
+	}
+
+	for _, t := range l.ending(l.holdings().Tokens, false).User {
+		for _, group := range grant.Lost(t.Groups, grant.Lost(t.Groups, lost)) {
+			cmd.TokenGroups = append(cmd.TokenGroups, fsm.Pair{Key: t.ID, Value: group})
+			effects = append(effects, l.T("the token %s for programs of %s loses the group %s, and cannot get it back", t.ID, t.User, group))
+		}
+	}
+	return effects
 }
 
-// Seats returns a sentence for each license seat that stays assigned to the user after a removal.
-func (l Leaver) Seats() (out []string) {
-	for a := range l.Stored.Assignments() {
-		if a.User != l.Name || a.Released != 0 || a.Gone {
+// Affected returns the IDs of the tokens that a command suspends or takes groups from.
+func Affected(cmd *fsm.PutUser) []string {
+	return slices.AppendSeq(slices.Clone(cmd.Suspend), maps.Keys(rest.MapOf(cmd.TokenGroups)))
+}
+
+// isProvidersUser reports whether the name belongs to someone else, because local users cannot sign in.
+func (l Leaver) isProvidersUser() bool {
+	return fsm.SignInProvider.In(l.Config) != "" && !grant.UsesPasswordForm(l.Config)
+}
+
+// ending returns the tokens that end with the user, or with all, every one that can. The caller's is never among them.
+func (l Leaver) ending(held api.HeldTokens, all bool) api.HeldTokens {
+	held.API = slices.DeleteFunc(held.API, func(t api.Token) bool {
+		isNamed := strings.EqualFold(t.Name, l.Name)
+		isNamesakes := isNamed && t.Name != l.Name && l.Stored.User(t.Name) != nil // such as ben's, if Ben leaves
+		ends := !l.isProvidersUser() && !isNamesakes && (isNamed || t.Role == string(fsm.RoleAdmin))
+		return l.Caller.Uses(t.ID) || !ends && !all
+	})
+
+	names := grant.NamesIn(l.Config, nil)
+	held.User = slices.DeleteFunc(held.User, func(t api.UserToken) bool { return !all && names.User(t.User) != l.Name })
+
+	// Whoever has a join token can become an administrator, on a machine of their own.
+	if l.Stored.FeatureLevel() < fsm.LevelHolders || l.isProvidersUser() && !all {
+		held.Join = nil
+	}
+	return held
+}
+
+// keptSeats returns a sentence for each license seat that stays assigned to the user after a removal.
+func (l Leaver) keptSeats(seats []api.Seat) (out []string) {
+	for _, s := range seats {
+		isAssignment := s.Kind == string(fsm.SeatNamed) || s.Kind == string(fsm.SeatDocument)
+		if !isAssignment || s.State == api.SeatReleased || s.State == api.SeatReturning {
 			continue
 		}
 
-		release := "usher license release " + hint.Local().Quote(a.User)
-		if a.Document != "" {
-			release += " --document " + hint.Local().Quote(a.Document)
+		release := "usher license release " + hint.Local().Quote(s.User)
+		if s.Document != "" {
+			release += " --document " + hint.Local().Quote(s.Document)
 		}
 		out = append(out, l.T("%s keeps a license seat; run %s to start its quarantine, after which another user can have it", l.Name, release))
-	}
-	return out
-}
-
-// remainingTokens returns a sentence for each valid token that the user may hold.
-func (l Leaver) remainingTokens() (out []string) {
-	own, ofPrograms := tokensOf(l.Stored, l.Name, l.Now)
-	for _, t := range own {
-		if t.State == api.TokenValid {
-			out = append(out, keptToken(l.Locale, t, l.Name))
-		}
-	}
-	for _, t := range ofPrograms {
-		if t.State == api.TokenValid {
-			out = append(out, keptUserToken(l.Locale, t, l.Name))
-		}
 	}
 	return out
 }

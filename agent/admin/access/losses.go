@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -15,7 +14,7 @@ import (
 )
 
 // LossWarnings names the roles and groups that a change takes from users, and the tokens that keep them. The first state must be a stored
-// one, which has the tokens. ended lists the IDs of the tokens that the change revokes or suspends.
+// one, which has the tokens. ended lists the IDs of the tokens that the change itself deals with.
 func LossWarnings(l locale.Locale, before, after fsm.View, ended ...string) (out []string) {
 	dropped := grant.DroppedRoles(before, after)
 	if len(dropped) > 0 {
@@ -57,8 +56,7 @@ func userLosses(l locale.Locale, before, after fsm.View, name string, ended []st
 	oldRole, oldGroups := rights(before, name)
 	role, groups := rights(after, name)
 	losesRole := oldRole != "" && !role.Includes(oldRole)
-	isMember := grant.MemberOf(groups)
-	left := slices.DeleteFunc(slices.Clone(oldGroups), func(group string) bool { return isMember(grant.Group(group)) })
+	left := grant.Lost(oldGroups, groups)
 	was, is := before.User(name), after.User(name)
 	isRemoved := was != nil && is == nil
 	losesAll := isRemoved || was != nil && !was.Disabled && is.Disabled
@@ -69,49 +67,42 @@ func userLosses(l locale.Locale, before, after fsm.View, name string, ended []st
 		out = append(out, fmt.Sprintf("user %s is no longer in these groups: %s", name, strings.Join(left, ", ")))
 	}
 
-	own, ofPrograms := tokensOf(before, name, l.Now)
-	for _, t := range own {
-		keepsRole := losesAll || losesRole && !role.Includes(fsm.Role(t.Role))
-		if keepsRole && t.State == api.TokenValid && !slices.Contains(ended, t.ID) {
-			out = append(out, keptToken(l, t, name))
+	// Only an administrator can create user tokens and join tokens. The former may act as any user.
+	wasAdmin := losesRole && oldRole == fsm.RoleAdmin
+	held := tokensOf(before, name, l.Now)
+	held.API = slices.DeleteFunc(held.API, func(t api.Token) bool {
+		return !losesAll && (!losesRole || role.Includes(fsm.Role(t.Role)))
+	})
+	held.User = slices.DeleteFunc(held.User, func(t api.UserToken) bool {
+		endsWithUser := t.User == name && (isRemoved || grant.IsDisabled(after, name))
+		keepsGroup := len(grant.Lost(t.Groups, left)) < len(t.Groups)
+		return endsWithUser || !losesAll && !keepsGroup && !wasAdmin
+	})
+	if !losesAll && !wasAdmin {
+		held.Join = nil
+	}
+	return append(out, keptTokens(l, held, name, ended)...)
+}
+
+// keptTokens returns a sentence for each valid one of some tokens that a user may hold, unless its ID is among the ended ones.
+func keptTokens(l locale.Locale, held api.HeldTokens, user string, ended []string) (out []string) {
+	add := func(id, state, text string) {
+		if state == api.TokenValid && !slices.Contains(ended, id) {
+			out = append(out, text)
 		}
 	}
 
-	hasLeft := grant.MemberOf(left)
-	for _, t := range ofPrograms {
-		endsWithUser := t.User == name && (isRemoved || grant.IsDisabled(after, name))
-		if endsWithUser || slices.Contains(ended, t.ID) {
-			continue
-		}
-
-		// Only an administrator can create such a token, and it may act as any user.
-		keepsGroup := slices.ContainsFunc(t.Groups, func(group string) bool { return hasLeft(grant.Group(group)) })
-		wasAdmin := losesRole && oldRole == fsm.RoleAdmin
-		if losesAll || keepsGroup || wasAdmin {
-			out = append(out, keptUserToken(l, t, name))
-		}
+	for _, t := range held.API {
+		add(t.ID, t.State, l.T("the API token %s (created by %s) keeps the role %s; if %s holds it, run usher token revoke %s",
+			t.Name, t.By, t.Role, user, t.ID))
+	}
+	for _, t := range held.User {
+		add(t.ID, t.State, l.T("a token for programs of %s (created by %s) keeps its access and its groups (%s); "+
+			"if %s holds it, run usher user-token revoke %s", t.User, t.By, cmp.Or(strings.Join(t.Groups, ", "), l.T("none")), user, t.ID))
+	}
+	for _, t := range held.Join {
+		add(t.ID, t.State, l.T("a join token (created by %s) still admits machines; if %s holds it, run usher join-token revoke %s",
+			t.By, user, t.ID))
 	}
 	return out
-}
-
-func keptToken(l locale.Locale, t api.Token, user string) string {
-	return l.T("the API token %s (created by %s) keeps the role %s; if %s holds it, run usher token revoke %s", t.Name, t.By, t.Role, user, t.ID)
-}
-
-func keptUserToken(l locale.Locale, t api.UserToken, user string) string {
-	return l.T("a token for programs of %s (created by %s) keeps its access and its groups (%s); if %s holds it, run usher user-token revoke %s",
-		t.User, t.By, cmp.Or(strings.Join(t.Groups, ", "), l.T("none")), user, t.ID)
-}
-
-// tokensOf returns the tokens that a user may hold; see grant.TokensOf.
-func tokensOf(v fsm.View, user string, now time.Time) ([]api.Token, []api.UserToken) {
-	var tokens []api.Token
-	for _, t := range v.Tokens() {
-		tokens = append(tokens, tokenOf(v, t, now))
-	}
-	var userTokens []api.UserToken
-	for _, t := range v.UserTokens() {
-		userTokens = append(userTokens, userTokenOf(v, t, now))
-	}
-	return grant.TokensOf(user, tokens, userTokens)
 }

@@ -286,7 +286,7 @@ func signOutUser(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	v := c.Backend().View()
 	name := rest.CanonicalUser(v, c.Request.PathValue("user"))
 	if c.Caller.Role == fsm.RoleAdmin { // Others may not list tokens.
-		warn(c, LeaverOf(c, v, name).remainingTokens()...)
+		warn(c, keptTokens(c.Locale(), tokensOf(v, name, c.Now()), name, nil)...)
 	}
 
 	_, err := c.Propose(&fsm.SignOutUser{User: name})

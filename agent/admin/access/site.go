@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/ushercluster/usher/agent/admin/safeguard"
-	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/projection"
@@ -112,7 +111,7 @@ func personOf(entries ...string) (p person, ok bool) {
 
 // known returns p with the groups that the local user of that name has, if there is one.
 func (s *site) known(p person) person {
-	if local := grant.LocalUser(s.v, account.LocalPrefix+p.name); local != nil {
+	if local := localUser(s.v, p.name); local != nil {
 		p.groups = local.Groups
 	}
 	return p

@@ -141,6 +141,8 @@ func joinTokenOf(t *fsm.JoinToken, now time.Time) api.JoinToken {
 		state = api.TokenUsedUp
 	case t.Expires != 0 && fsm.StampOf(now) >= t.Expires:
 		state = api.TokenExpired
+	case t.SuspendedWith != 0:
+		state = api.TokenSuspended
 	}
 	return api.JoinToken{
 		Row: rest.RowOf(t.Meta), ID: t.ID, State: state, Uses: t.Uses, Used: len(t.UsedBy), Expires: t.Expires.Time(),

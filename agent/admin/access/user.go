@@ -11,7 +11,6 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -26,6 +25,8 @@ func (h *handlers) userRoutes() []rest.Route {
 	return []rest.Route{
 		rest.ListRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, rest.WithTables(fsm.InSignIns|fsm.InSettings)),
 		rest.ShowRoute(one, fsm.RoleViewer, "Show a local user", showUser, rest.WithTables(fsm.InSignIns|fsm.InSettings|fsm.InGrants)),
+		rest.ReadRoute(one+"/access", fsm.RoleViewer, "Show what a user holds and can open; the tokens require the admin role", h.showUserAccess,
+			rest.WithQuery("groups", "the groups of a user who is not a local one, separated by newlines")),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser,
 			"Create, update, disable or enable a local user; a new password signs the user out", h.putUser, rest.WithCondition),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove a local user, with their access and their tokens", removeUser,
@@ -80,10 +81,14 @@ func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
 		}
 	}
 
-	before := c.Backend().View()
+	before, err := c.Read()
+	if err != nil {
+		return api.User{}, err
+	}
 	put := &fsm.PutUser{User: row, If: c.Condition.Match, Role: fsm.Role(in.Role)}
 	c.Caution(safeguard.ShortPassword(c.Locale(), row.Name, in.Password)...)
-	warn(c, LeaverOf(c, before, row.Name).SetDisabled(put, in.Disabled)...)
+	leaver := LeaverOf(c, before, row.Name)
+	warn(c, slices.Concat(leaver.SetDisabled(put, in.Disabled), leaver.DropGroups(put))...)
 	if after, err := before.Preview(put); err == nil { // Otherwise the state machine rejects the command too.
 		changed, _ := userIn(after, row.Name)
 		c.Caution(safeguard.OutrankedRole(c.Locale(), changed, in.Role)...)
@@ -95,7 +100,7 @@ func (h *handlers) putUser(c *rest.Call, in api.UserChange) (api.User, error) {
 
 	out, err := userIn(c.View, row.Name)
 	if before.User(row.Name) != nil {
-		out.Warnings = userLosses(c.Locale(), before, c.View, row.Name, put.Suspend)
+		out.Warnings = userLosses(c.Locale(), before, c.View, row.Name, Affected(put))
 	} else if provider := fsm.SignInProvider.In(c.View); provider != "" && !grant.UsesPasswordForm(c.View) {
 		out.Warnings = []string{fmt.Sprintf("user %s cannot sign in while provider %s is in use, because that has its own sign-in page",
 			row.Name, provider)}
@@ -112,13 +117,16 @@ func removeUser(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	}
 
 	name := rest.CanonicalUser(before, c.Request.PathValue("user"))
-	leaver := LeaverOf(c, before, name)
-	remove, effects := leaver.Removal(RemovalScope{Grants: !keepAccess, Roles: !keepAccess, Tokens: true, AllTokens: allTokens})
+	scope := RemovalScope{Grants: !keepAccess, Roles: !keepAccess, Tokens: true, AllTokens: allTokens}
+	remove, effects := LeaverOf(c, before, name).Removal(scope)
 	remove.If, remove.KeepRole = c.Condition.Match, keepAccess
+	if len(remove.Grantees)+len(remove.Roles) > 0 {
+		effects = append(effects, c.Locale().T("a later user %s does not get this access, unless you remove this one with --keep-access", name))
+	}
 
 	// If the preview fails, the state machine rejects the command too, or returns the result of a repeated request.
 	if after, err := before.Preview(remove); err == nil {
-		warn(c, slices.Concat(effects, userLosses(c.Locale(), before, after, name, remove.Tokens), leaver.Seats())...)
+		warn(c, slices.Concat(effects, userLosses(c.Locale(), before, after, name, remove.Tokens))...)
 	}
 	_, err := c.Propose(remove)
 	return api.Nothing{}, err
@@ -177,7 +185,7 @@ func (h *handlers) createUserToken(c *rest.Call, in api.UserTokenSpec) (api.NewU
 	}
 	name := rest.CanonicalUser(before, in.User)
 	c.Caution(safeguard.Lists(c.Locale(), in.Groups, nil)...)
-	if local := grant.LocalUser(before, account.LocalPrefix+name); local != nil && in.Groups == nil {
+	if local := localUser(before, name); local != nil && in.Groups == nil {
 		in.Groups = local.Groups
 	}
 

@@ -19,7 +19,7 @@ func (h *handlers) peerRoutes() []rest.Route {
 		rest.InternalRoute(http.MethodGet, "/v1/internal/boot", "Show the caller's last recorded start", internalBoot),
 		rest.InternalRoute(http.MethodPost, "/v1/internal/fork", "Record that the caller has changes that this node lacks", internalFork),
 		rest.InternalRoute(http.MethodPost, "/v1/internal/forget", "Remove the caller, which was rolled back, from Raft", internalForget),
-		rest.InternalRoute(http.MethodGet, "/v1/internal/clock", "Read this node's wall clock", internalClock),
+		rest.InternalRoute(http.MethodGet, rpc.ClockPath, "Read this node's wall clock", internalClock),
 		rest.InternalRoute(http.MethodPost, "/v1/internal/reach", "Try a new connection to the caller", h.internalReach),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/local", "Show this node's local data", internalLocal),
 		rest.InternalRoute(http.MethodPost, "/v1/internal/doctor", "Check this node", h.runDoctor),

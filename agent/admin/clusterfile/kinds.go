@@ -312,7 +312,10 @@ func putUser(p *planner, name string, in userEntry) error {
 
 	put := &fsm.PutUser{User: fsm.User{Name: name, Groups: in.Groups, Hash: hash}}
 	p.warnings = append(p.warnings, p.leaver(name).SetDisabled(put, in.Disabled)...)
-	p.endedTokens = append(p.endedTokens, put.Suspend...)
+	if !p.in.KeepSecrets { // A restore revokes nothing.
+		p.warnings = append(p.warnings, p.leaver(name).DropGroups(put)...)
+	}
+	p.endedTokens = append(p.endedTokens, access.Affected(put)...)
 	return p.do(put)
 }
 
@@ -320,7 +323,7 @@ func putUser(p *planner, name string, in userEntry) error {
 func removeUser(p *planner, name string) error {
 	isRestore := p.in.KeepSecrets
 	remove, effects := p.leaver(name).Removal(access.RemovalScope{Grants: !p.has["grants"], Roles: !p.has["settings"], Tokens: !isRestore})
-	p.warnings = slices.Concat(p.warnings, effects, p.leaver(name).Seats())
+	p.warnings = append(p.warnings, effects...)
 	p.endedTokens = append(p.endedTokens, remove.Tokens...)
 	return p.do(remove)
 }

@@ -32,7 +32,7 @@ type planner struct {
 
 	commands    []fsm.Command
 	warnings    []string
-	endedTokens []string          // the IDs of the tokens that the commands revoke or suspend
+	endedTokens []string          // the IDs of the tokens that the commands revoke, suspend or take groups from
 	verdict     safeguard.Verdict // until the commands are judged, only what the file shows and the states do not
 
 	current  object              // the object that is being planned

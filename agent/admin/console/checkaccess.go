@@ -76,6 +76,10 @@ func checkAccess(v *request) (*pageModel, error) {
 		s.Title, s.Lead = v.T("%s may open %s", who, what),
 			v.T("No grant is needed: anyone with access to the application %s can open everything in it.", r.Application)
 	}
+	if user != "" {
+		all := at("people", "users", user) + "?" + url.Values{"groups": {v.Query("groups")}}.Encode()
+		s.Buttons = append(s.Buttons, button{Name: v.T("Show all access"), Href: all, Page: true})
+	}
 	for _, warning := range r.Warnings {
 		s.Lead += " " + sentence(warning)
 	}

@@ -173,6 +173,7 @@ var views = []struct {
 	{"grant-first", "POST", "/console/new-grant", "document=Finance*&to=group:finance%0D%0Auser:%3Cb%3Eada", firstGrantAsks, 409},
 	{"grant-remove", "GET", "/console/grants/finance/remove", "", testCluster, 200},
 	{"user-remove", "GET", "/console/users/ada/remove", "", testCluster, 200},
+	{"user", "GET", "/console/people/users/ada", "", testCluster, 200},
 	{"may-ask", "GET", "/console/people/may", "", testCluster, 200},
 	{"may", "GET", "/console/people/may?user=ada&groups=finance&document=Finance1", "", mayOpen, 200},
 	{"may-not", "GET", "/console/people/may?user=ben&document=Finance1&application=grafana", "", mayNotOpen, 200},

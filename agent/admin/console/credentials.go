@@ -1,7 +1,6 @@
 package console
 
 import (
-	"cmp"
 	"fmt"
 	"net/url"
 	"strings"
@@ -26,54 +25,25 @@ func access(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	programs, err := userTokens(v)
+	users, err := v.api.UserTokens(v.ctx(), api.Page(api.MaxPage, ""))
 	if err != nil {
 		return nil, err
 	}
-	people := table{
-		Title: v.T("API tokens"), Note: v.T("for administrators and API clients"), Of: v.T("Token"),
-		Head:    []string{v.T("Role"), v.T("Expires"), v.T("Last used"), v.T("Created by")},
-		None:    v.T("No API tokens. Clients such as Prometheus need one."),
-		Buttons: v.buttons(button{Name: v.T("New token"), Href: at("new-token"), Needs: "admin"}),
-	}
 	valid := 0
 	for _, t := range tokens.Items {
-		if t.State != api.TokenValid {
-			continue
-		}
-		valid++
-		used := cell{Text: v.T("unknown")}
-		if t.LastUse != nil {
-			used = cell{Text: v.Ago(t.LastUse.At), More: t.LastUse.From}
-		}
-		ends := cell{Text: cmp.Or(v.Day(t.Expires), v.T("no expiration"))}
-		if t.EndsSoon(v.Now) {
-			ends.Badge, ends.Text = badge{"warn", "warn", ends.Text}, ""
-		}
-		people.Rows = append(people.Rows, row{
-			Name: t.Name, More: t.ID,
-			Cells: []cell{
-				{Text: t.Role, More: strings.Join(append(append(t.Documents, t.Tags...), t.Tasks...), ", ")}, ends, used, {Text: v.Who(t.By)},
-			},
-			Buttons: v.buttons(
-				button{Name: v.T("Rotate"), Href: at("tokens", t.ID, "rotate"), Needs: "admin", Class: "quiet"},
-				button{Name: v.T("Revoke"), Href: at("tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"},
-			),
-		})
-	}
-	machines := table{
-		Title: v.T("Join tokens"), Note: v.T("for new nodes"), Of: v.T("Token"), Head: []string{v.T("Uses"), v.T("Expires")},
-		None:    v.T("No join tokens. Create one to add a node."),
-		Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin"}),
-	}
-	for _, t := range joins.Items {
 		if t.State == api.TokenValid {
-			machines.Rows = append(machines.Rows, row{
-				Name: t.ID, Cells: text(v.T("%d of %d", t.Used, t.Uses), v.When(t.Expires)),
-				Buttons: v.buttons(button{Name: v.T("Revoke"), Href: at("join-tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"}),
-			})
+			valid++
 		}
 	}
+
+	people, machines, programs := v.apiTokens(tokens.Items), v.joinTokens(joins.Items), v.userTokens(users.Items)
+	people.None, people.Buttons = v.T("No API tokens. Clients such as Prometheus need one."),
+		v.buttons(button{Name: v.T("New token"), Href: at("new-token"), Needs: "admin"})
+	machines.None, machines.Buttons = v.T("No join tokens. Create one to add a node."),
+		v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin"})
+	programs.None, programs.Buttons = v.T("No user tokens. A program needs one to access an application that requires sign-in."),
+		v.buttons(button{Name: v.T("New user token"), Href: at("new-user-token"), Needs: "admin"})
+
 	sent := table{
 		Title: v.T("Secrets"), Note: v.T("for tasks"), Of: v.T("Secret"), Head: []string{v.T("Updated"), v.T("Used by")},
 		None:    v.T("No secrets. To use one in a task, write ${secret:NAME} in a header."),
@@ -307,27 +277,6 @@ func deleteSecretDialog(v *request) (*dialog, error) {
 
 func deleteSecret(v *request, _ url.Values) (*pageModel, error) {
 	return redirectTo(at("access")), v.api.RemoveSecret(v.ctx(), v.r.PathValue("secret"))
-}
-
-// userTokens returns the table of tokens with which programs authenticate at the door.
-func userTokens(v *request) (table, error) {
-	tokens, err := v.api.UserTokens(v.ctx(), api.Page(api.MaxPage, ""))
-	list := table{
-		Title: v.T("User tokens"), Note: v.T("for programs that access applications"), Of: v.T("User"),
-		Head:    []string{v.T("Application"), v.T("Groups"), v.T("Expires")},
-		None:    v.T("No user tokens. A program needs one to access an application that requires sign-in."),
-		Buttons: v.buttons(button{Name: v.T("New user token"), Href: at("new-user-token"), Needs: "admin"}),
-	}
-	for _, t := range tokens.Items {
-		if t.State == api.TokenValid {
-			list.Rows = append(list.Rows, row{
-				Name: t.User, More: strings.TrimSpace(t.ID + " " + t.Note),
-				Cells:   text(t.Application, strings.Join(t.Groups, ", "), v.Day(t.Expires)),
-				Buttons: v.buttons(button{Name: v.T("Revoke"), Href: at("user-tokens", t.ID, "revoke"), Needs: "admin", Class: "quiet"}),
-			})
-		}
-	}
-	return list, err
 }
 
 func userTokenDialog(v *request) (*dialog, error) {

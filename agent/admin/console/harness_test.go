@@ -406,6 +406,14 @@ func testRest() fakeAPI {
 		"GET /v1/grants/finance": grant,
 		"GET /v1/users":          api.List[api.User]{Items: []api.User{ada, {Name: "ben", By: "local:root", At: ada.At, Disabled: true}}},
 		"GET /v1/users/ada":      ada,
+		"GET /v1/users/ada/access": api.UserAccess{
+			Name: "ada", Local: true, Groups: ada.Groups, LockedUntil: ada.At, Seats: []api.Seat{{Kind: "named", Since: ada.At}},
+			Places: []api.UserPlace{
+				{Application: "default", Document: "Finance*", Open: true, Grant: "finance", Limited: true}, {Application: "default", Path: "/hr/*"},
+			},
+			Sessions: []api.Session{{ID: "0123456789abcdef", Application: "default", Documents: []string{"Finance1"}, Node: api.Ref{Name: "n1"}}},
+			Tokens:   &api.HeldTokens{Join: []api.JoinToken{{ID: "abcd2345", State: api.TokenSuspended, Uses: 1, Expires: ada.At}}},
+		},
 		"GET /v1/engines": api.List[api.Engine]{
 			Items: append(testNode("bi1", 41, 0, 0).Engines, api.Engine{Name: "qvs", Node: bi2, Recent: &api.Responses{
 				Requests: 1200, Errors: 7, P95: api.Duration(340 * time.Millisecond), Missing: []string{"bi3"},

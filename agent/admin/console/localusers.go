@@ -31,7 +31,8 @@ func (v *request) localUsers(providers []api.Provider) (table, error) {
 		}
 
 		t.Rows = append(t.Rows, row{
-			Name: u.Name, More: state, Cells: []cell{{Text: strings.Join(u.Groups, ", ")}, {Text: v.Who(u.By), More: v.When(u.At)}},
+			Name: u.Name, Href: at("people", "users", u.Name), More: state,
+			Cells: []cell{{Text: strings.Join(u.Groups, ", ")}, {Text: v.Who(u.By), More: v.When(u.At)}},
 			Buttons: v.buttons(
 				button{Name: v.T("Edit"), Href: at("users", u.Name, "edit"), Needs: "admin", Class: "quiet"},
 				toggle,

@@ -27,6 +27,7 @@ func pages() map[string]page {
 		"nodes/{node}/log":                 nodeLog,
 		"people":                           people,
 		"people/grants/{grant}":            showGrant,
+		"people/users/{user}":              showUser,
 		"people/may":                       checkAccess,
 		"portal":                           portal,
 		"route":                            route,

@@ -21,7 +21,7 @@ func (h *handlers) appRoutes() []rest.Route {
 			changeApp(h.deployApp), withDiscard),
 		fileRoute(http.MethodPost, "/v1/apps/{app}/rollback", "Return to an earlier deployment of an app; streams the progress as JSON lines",
 			changeApp(h.rollBackApp), withDiscard),
-		fileRoute(http.MethodPost, "/v1/apps/{app}/remove", "Delete an app's files, data and grants; streams the progress as JSON lines",
+		fileRoute(http.MethodPost, "/v1/apps/{app}/remove", "Delete an app's files, data, secrets, grants and tokens; streams the progress as JSON lines",
 			changeApp(h.removeApp)),
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/cadence"
@@ -75,16 +76,18 @@ func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
 		return nil, err
 	}
 	remove, err := h.removeFiles(c, f, in)
-	grants := grantsOfApp(f.view, f.name)
-	_, hasHistory := f.keptHistory()
-	if in.KeepData || len(grants) == 0 && !hasHistory {
+	if in.KeepData {
 		return remove, err
 	}
 
-	// Grants and a script's history may be left of an app whose files are gone.
-	if err != nil && c.ProblemOf(err).Code != api.CodeNotFound {
+	// Rights and a script's history may be left of an app whose files are gone.
+	held := access.HoldingsOf(f.view, f.view, access.Holder{App: f.name}, c.Now())
+	hasRights := hasRightsToEnd(c, f, held)
+	_, hasHistory := f.keptHistory()
+	if err != nil && (c.ProblemOf(err).Code != api.CodeNotFound || !hasRights && !hasHistory) {
 		return nil, err
 	}
+
 	return func(report progressFunc) (out api.Published, err error) {
 		if remove != nil {
 			out, err = remove(report)
@@ -92,9 +95,10 @@ func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
 		if err == nil && hasHistory {
 			_, err = h.publish(c, f.library, []fsm.FileChange{{Path: f.keptPath(), Deleted: true}}, report)
 		}
-		if err == nil && len(grants) > 0 {
-			err = removeGrants(c, f.name, grants, &out)
+		if err == nil && hasRights {
+			err = endRights(c, f.name, held, &out)
 		}
+		nameTokens(c, f, held.Tokens.API) // The response to a failure has no cautions.
 		return out, err
 	}, nil
 }

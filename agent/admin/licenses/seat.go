@@ -55,6 +55,17 @@ func listSeats(c *rest.Call) (api.List[api.Seat], error) {
 	return rest.ListOf(w, page.Sorted(), func(r seatRow) string { return r.Key }, func(r seatRow) api.Seat { return r.Row }), nil
 }
 
+// SeatsOf returns the seats that a user has, or that have yet to return from that user.
+func SeatsOf(v fsm.View, user string, now time.Time) []api.Seat {
+	out := []api.Seat{}
+	eachTakenSeat(v, fsm.StampOf(now), func(s api.Seat, m fsm.Meta, _ string) {
+		if s.User == user {
+			out = append(out, withRow(s, m))
+		}
+	})
+	return out
+}
+
 // seatMatches reports whether a seat matches the filter; on is the filter's node, "" for any.
 func seatMatches(f api.SeatFilter, s api.Seat, on peer.ID) bool {
 	return (f.User == "" || s.User == f.User) && (f.Kind == "" || s.Kind == f.Kind) && (f.Document == "" || s.Document == f.Document) &&

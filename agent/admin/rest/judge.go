@@ -72,7 +72,7 @@ func (c *Call) judgeCommand(cmd fsm.Command) (closing fsm.Command, err error) {
 	trial, closing := c.Trial(before, after, cmd).Completed()
 	verdict, err := c.Judge(trial)
 	c.verdict.Add(verdict.Cautions...)
-	c.verdict.EngineChecks = verdict.EngineChecks
+	c.verdict.EngineChecks, c.verdict.TakesAccess = verdict.EngineChecks, verdict.TakesAccess
 
 	named := namedSettings(before, cmd)
 	for _, w := range verdict.Widenings {

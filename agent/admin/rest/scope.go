@@ -185,12 +185,15 @@ func InScope[R any](s *Scope, rows []R, includes func(R) bool) []R {
 	return out
 }
 
+// Uses reports whether the caller has authenticated with an API token of that ID.
+func (who Caller) Uses(token string) bool { return who.Kind == fsm.ActorToken && who.ID == token }
+
 // checkPermission decides whether a caller who has the required role may propose a command. The receiving node runs this check, and
 // the leader repeats it against its own state, which may lack the latest log entries. A missing row is not rejected here, because
 // the state machine reports it, for example when a removal is sent twice.
 func checkPermission(v fsm.View, who Caller, cmd fsm.Command) *api.Problem {
 	if c, ok := cmd.(*fsm.SignOut); ok {
-		if who.Role == fsm.RoleAdmin || who.Kind == fsm.ActorToken && who.ID == c.ID {
+		if who.Role == fsm.RoleAdmin || who.Uses(c.ID) {
 			return nil
 		}
 		return NewProblem(http.StatusForbidden, api.CodeDenied, "only an admin may sign out browsers that signed in with another token",

@@ -57,6 +57,7 @@ type Config struct {
 	Metrics      http.Handler
 	Console      func(api http.Handler) http.Handler
 	Endings      func(*Call, fsm.View, []fsm.Command) api.Endings // predicts what commands end; may be nil
+	OutOfContact func(*Call) []string                             // returns the names of the nodes that do not respond; may be nil
 	Checks       []Check                                          // the rules that Call.Judge applies after those of package safeguard
 	Documents    func(*Call, fsm.View) []string                   // returns the keys of all documents
 	StatusDigest func() uint64                                    // changes with the status of a node or of the quorum, but not with loads

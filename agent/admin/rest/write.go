@@ -207,15 +207,27 @@ func (c *Call) ProposeWidening(cmd fsm.Command, widens []api.Widening) (fsm.Resu
 			return fsm.Result{}, err
 		}
 	}
-	return c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), p))
+
+	result, err := c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), p))
+	if err == nil && (c.verdict.TakesAccess || safeguard.Revokes(cmd)) {
+		c.NameUnreachedNodes()
+	}
+	return result, err
+}
+
+// NameUnreachedNodes adds the caution that follows each change that has taken access away. Propose calls it.
+func (c *Call) NameUnreachedNodes() {
+	if c.s.cfg.OutOfContact != nil {
+		c.Caution(safeguard.UnreachedNodes(c.Locale(), c.s.cfg.OutOfContact(c), c.Caller.Scope != nil)...)
+	}
 }
 
 // ProposeTransaction applies commands atomically, unless the configuration has changed since the state v, or the caller does not accept
-// the verdict that Judge has given on them. The response does not get its cautions.
+// the verdict that Judge has given on them. The response does not get its cautions, which the plan has.
 func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, verdict safeguard.Verdict) error {
 	c.verdict = verdict
 	err := c.RequireConsent(commands...)
-	c.verdict = safeguard.Verdict{}
+	c.verdict = safeguard.Verdict{TakesAccess: verdict.TakesAccess}
 	if err != nil {
 		return err
 	}

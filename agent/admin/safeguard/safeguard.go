@@ -59,6 +59,7 @@ type Verdict struct {
 	Widenings    []api.Widening
 	EngineChecks []api.EngineCheck // what the nodes have found when they tried new engine URLs
 	Files        []api.SoleFiles   // those that the change takes out of the cluster
+	TakesAccess  bool              // see UnreachedNodes
 }
 
 // Add adds the cautions that v does not have yet.
@@ -91,6 +92,7 @@ func (t Trial) Verdict() (out Verdict) {
 	out.Add(slices.Concat(t.firstGrants(), t.newRoots(), t.unreachableSignIns(), t.publicApps(), t.providerSwitch(), t.unknownSignInHost(),
 		t.staleSignInHost(), t.uselessRules(), missed, t.inheritedAccess(), t.servedLibraries())...)
 	out.Widenings = slices.DeleteFunc(append(grant.Widened(t.Before, t.After), opened...), t.givesRole)
+	out.TakesAccess = t.takesAccess()
 	return out
 }
 

@@ -48,6 +48,17 @@ func sessionFinder() rest.Finder[api.Session] {
 	}
 }
 
+// SessionsOf returns the first page of a user's sessions. Its missing nodes include the failed ones.
+func (d Deps) SessionsOf(c *rest.Call, v fsm.View, user string) api.List[api.Session] {
+	q := sessionQuery{FindRequest: rest.FindRequest{PageRequest: rest.PageRequest{Limit: api.MaxPage}}}
+	q.User = user
+
+	state := d.Overview.State(v)
+	out := (&handlers{Deps: d}).gather(c, v, state.SessionNodes(), q)
+	out.Missing = append(out.Missing, state.FailedNodes()...)
+	return out
+}
+
 // gather returns a page of the sessions that the caller may see. For a scoped token it reads as many pages as it takes to fill one,
 // because the cursor must not reveal a session outside the scope.
 func (h *handlers) gather(c *rest.Call, v fsm.View, nodes []peer.ID, q sessionQuery) api.List[api.Session] {

@@ -95,6 +95,12 @@ func NamedIn(v fsm.View, user string) (out []string) {
 	return out
 }
 
+// Lost returns the groups of the first list that the second one lacks.
+func Lost(before, after []string) []string {
+	isMember := MemberOf(after)
+	return slices.DeleteFunc(slices.Clone(before), func(group string) bool { return isMember(Group(group)) })
+}
+
 // MemberOf returns a function that reports whether a name, normalized with Group, is one of the groups.
 func MemberOf(groups []string) func(group string) bool {
 	normalized := make([]string, len(groups))

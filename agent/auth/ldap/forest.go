@@ -1,8 +1,10 @@
 package ldap
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	wire "github.com/go-ldap/ldap/v3"
@@ -158,7 +160,7 @@ func (s *session) qualify(groups []group) ([]group, error) {
 	return groups, nil
 }
 
-// checkGroupNames returns an error if the allow list or Config.Groups has a short name that matches nothing because it is ambiguous.
+// checkGroupNames returns an error if the allow list or Config.Groups names a group that can match no one.
 func (s *session) checkGroupNames() error {
 	if !s.active {
 		return nil
@@ -177,10 +179,42 @@ func (s *session) checkGroupNames() error {
 	}
 
 	for _, name := range names {
-		if meant := s.meantBy(name, known); len(meant) > 1 {
+		meant := s.meantBy(name, known)
+		if len(meant) > 1 {
 			return fmt.Errorf("group:%.256s matches no one, because both %.256q and %.256q have that name: use a distinguished name instead",
 				name, meant[0].dn, meant[1].dn)
 		}
+
+		dn := name
+		if len(meant) == 1 {
+			dn = meant[0].dn
+		}
+		if s.lacksMembersOf(dn) {
+			return fmt.Errorf("group:%.256s matches no one, because a global catalog has the members of another domain's group only if that is "+
+				"universal: make %.256q a universal group, or use a server of its own domain", name, dn)
+		}
 	}
 	return nil
+}
+
+// lacksMembersOf reports whether dn is a group that the server lists without its members.
+func (s *session) lacksMembersOf(dn string) bool {
+	const universal = 1 << 3 // a bit of groupType
+	if realm := realmOf(dn); realm == "" || realm == s.realm {
+		return false
+	}
+
+	found, _ := s.search(dn, wire.ScopeBaseObject, 1, "(objectClass=*)", []string{"groupType", "objectSid"})
+	if len(found) == 0 {
+		return false
+	}
+	kind, err := strconv.ParseInt(found[0].GetEqualFoldAttributeValue("groupType"), 10, 64)
+	sid := found[0].GetEqualFoldRawAttributeValue("objectSid")
+	if err != nil || kind&universal != 0 || len(sid) < 4 {
+		return false
+	}
+
+	// Users name their primary group themselves, by the last number of its SID.
+	members, _ := s.search(s.base, wire.ScopeWholeSubtree, 1, fmt.Sprintf("(primaryGroupID=%d)", binary.LittleEndian.Uint32(sid[len(sid)-4:])), nil)
+	return len(members) == 0
 }

@@ -176,3 +176,32 @@ func TestTicketAndDomainPrefixSelectTheAccountOfTheirDomain(t *testing.T) {
 		t.Errorf("SignIn without a domain gave %v, want NotAllowed", err)
 	}
 }
+
+func TestGroupWhoseMembersTheCatalogLacksFailsTheTest(t *testing.T) {
+	const global, domainLocal, universal = "-2147483646", "-2147483644", "-2147483640"
+	for name, tt := range map[string]struct {
+		domain, kind, primary string
+		isReported            bool
+	}{
+		"a global group of another domain":  {inEU, global, "513", true},
+		"a local group of another domain":   {inEU, domainLocal, "513", true},
+		"a universal group":                 {inEU, universal, "513", false},
+		"a primary group":                   {inEU, global, "4000", false},
+		"a global group of the same domain": {inCorp, global, "513", false},
+	} {
+		s := activeDirectory(t)
+		s.addUser("eve", inEU)
+		s.Entries[len(s.Entries)-1].Attrs["primarygroupid"] = []string{tt.primary}
+		s.Entries = append(s.Entries, &ldaptest.Entry{DN: "cn=audit" + tt.domain, Attrs: map[string][]string{
+			"samaccountname": {"audit"}, "objectcategory": {"group"}, "objectclass": {"group"}, "grouptype": {tt.kind},
+			"objectsid": {"domain\xa0\x0f\x00\x00"},
+		}})
+
+		for _, group := range []string{"audit", "cn=audit" + tt.domain} {
+			err := s.directory(func(c *ldap.Config) { c.Groups = []string{group} }).Try(t.Context(), "", "", func(string, ...any) {})
+			if (err != nil) != tt.isReported || err != nil && !strings.Contains(err.Error(), "universal") {
+				t.Errorf("%s, named %s: the test gave %v, want a failure: %t", name, group, err, tt.isReported)
+			}
+		}
+	}
+}

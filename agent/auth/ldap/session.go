@@ -29,6 +29,7 @@ type session struct {
 	trace   func(format string, args ...any)
 
 	active bool   // the server is Active Directory
+	realm  string // that of the server's own domain, if it has one
 	root   string // the server's naming context
 	base   string // base DN for user searches
 	config string // Active Directory's configuration partition
@@ -56,6 +57,7 @@ func (s *session) begin() error {
 		e := about.Entries[0]
 		s.active = slices.Contains(e.GetEqualFoldAttributeValues("supportedCapabilities"), activeDirectory)
 		s.config = e.GetEqualFoldAttributeValue("configurationNamingContext")
+		s.realm = realmOf(e.GetEqualFoldAttributeValue("defaultNamingContext"))
 		contexts := slices.DeleteFunc(e.GetEqualFoldAttributeValues("namingContexts"), func(dn string) bool {
 			return !strings.Contains(dn, "=") || strings.HasPrefix(strings.ToLower(dn), "cn=")
 		})

@@ -208,6 +208,13 @@ type SignOuts struct {
 	Logouts map[uint64]uint64 // like All, for sign-outs by the provider, by a hash in Origin
 
 	Local map[string]func(group string) bool // replaces Pass.In, by Pass.Subject
+
+	Tokens map[uint64]func(group string) bool // the current groups of user tokens, by their number in Passes
+}
+
+// TokenKeeps reports whether a program's token still has one of the groups that it had when it was checked. s may be nil.
+func (s *SignOuts) TokenKeeps(id uint64, group string) bool {
+	return s == nil || s.Tokens[id] == nil || s.Tokens[id](group)
 }
 
 // InGroup reports whether the user of a sign-in is in a group now. s may be nil.

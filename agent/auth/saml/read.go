@@ -13,6 +13,7 @@ import (
 	"time"
 
 	wire "github.com/crewjam/saml"
+	"github.com/russellhaering/goxmldsig/etreeutils"
 
 	"github.com/ushercluster/usher/agent/auth/account"
 )
@@ -124,6 +125,7 @@ func (p *Provider) explain(err error, redirect string) error {
 		{wire.ErrDecryptionFailed, account.Unreachable, "the provider's response is encrypted for another key or with an unsupported " +
 			"method: import this cluster's metadata there again"},
 		{wire.ErrUnsupported, account.Unreachable, "the provider's response uses an unsupported feature, such as a SHA-1 signature"},
+		{etreeutils.ErrTraversalLimit, account.Unreachable, "the provider's response has over 1,000 elements before its signature" + fewerGroups},
 		{wire.ErrInvalidSignature, account.Unreachable, "the provider's response is not signed correctly"},
 	} {
 		if errors.Is(err, is.error) {
@@ -240,16 +242,18 @@ func (a *Answer) names() string {
 
 // Limits for a SAML response, which any client of the door can send.
 const (
-	maxResponse = 256 << 10 // some 5,000 groups
+	maxResponse = 256 << 10 // some 3,000 short groups; but goxmldsig looks for a signature only among the first 1,000 elements
 	maxElements = 20_000
 	maxDepth    = 32
 )
+
+const fewerGroups = ": let the provider send only the groups that are assigned to this application"
 
 // check rejects XML features that no provider uses and that could make the signed content differ from the parsed content: a DTD
 // with entities, comments that split a name, or a second assertion next to the signed one.
 func check(response []byte) error {
 	if len(response) > maxResponse {
-		return fmt.Errorf("it is larger than %d KiB", maxResponse>>10)
+		return fmt.Errorf("it is larger than %d KiB%s", maxResponse>>10, fewerGroups)
 	}
 	d := xml.NewDecoder(bytes.NewReader(response))
 	elements, depth, once := 0, 0, map[string]bool{}

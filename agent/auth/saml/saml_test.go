@@ -138,6 +138,17 @@ func signed(pattern, replacement string) func(*samltest.Answer) {
 	}
 }
 
+func withGroups(n int) func(*samltest.Answer) {
+	return signed(`<[a-z:]*AttributeValue[^>]*>finance</[a-z:]*AttributeValue>`, strings.Repeat("$0", n))
+}
+
+func TestUserWithThousandsOfGroupsSignsIn(t *testing.T) {
+	withFederation(t, nil, func(s *federation) {
+		_, err := s.signIn(withGroups(3000))
+		testkit.OK(t, err)
+	})
+}
+
 func TestInvalidResponsesAreRejectedWithAReason(t *testing.T) {
 	other := samltest.New("https://other.example.com")
 	change := func(old, now string) func(*samltest.Answer) {
@@ -172,6 +183,13 @@ func TestInvalidResponsesAreRejectedWithAReason(t *testing.T) {
 		{"unsigned", func(a *samltest.Answer) { a.Unsigned = true }, account.Unreachable, "response is invalid"},
 		{"signed with another key", func(a *samltest.Answer) { a.Key, a.Certificate = other.Key, other.Certificate }, account.Unreachable, "not in its metadata"},
 		{"signed with another key, named as ours", func(a *samltest.Answer) { a.Key = other.Key }, account.Unreachable, "not signed correctly"},
+		{"signed after 1,010 groups", func(a *samltest.Answer) {
+			withGroups(1010)(a)
+			a.Change = func(xml string) string {
+				return regexp.MustCompile(`(?s)(<ds:Signature.*</ds:Signature>)(.*)(</[a-z:]*Assertion>)`).ReplaceAllString(xml, "$2$1$3")
+			}
+		}, account.Unreachable, "send only the groups"},
+		{"with 6,000 groups", withGroups(6000), account.Unreachable, "send only the groups"},
 		{"by SHA-1", func(a *samltest.Answer) { a.Method = dsig.RSASHA1SignatureMethod }, account.Unreachable, "SHA-1"},
 		{"changed after it was signed", change(">ada<", ">eve<"), account.Unreachable, "not signed correctly"},
 		{

@@ -15,13 +15,14 @@ import (
 )
 
 const (
-	maxToken = 8 << 10
+	maxToken = 16 << 10    // Entra ID lists up to 200 groups, which take 11 KiB
 	leeway   = time.Minute // allowed clock skew between the issuer and this machine
 )
 
 // Why a token is refused. Users are not told the reason.
 var (
 	errTokenForm        = errors.New("the token is malformed")
+	errTokenSize        = errors.New("the token is larger than 16 KiB")
 	errTokenAlgorithm   = errors.New("the token's algorithm is not allowed")
 	errTokenExtension   = errors.New("the token has an unsupported extension")
 	errTokenKey         = errors.New("the token is signed with an unknown key")
@@ -47,7 +48,7 @@ type claims struct {
 // parse reads a token in compact form whose algorithm is allowed. It does not verify the signature.
 func parse(token string, allowed []string) (*jose.JSONWebSignature, error) {
 	if len(token) > maxToken {
-		return nil, errTokenForm
+		return nil, errTokenSize
 	}
 	// go-jose ignores the spare bits of base64, which would give each token several spellings.
 	for part := range strings.SplitSeq(token, ".") {

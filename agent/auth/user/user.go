@@ -1,12 +1,14 @@
 package user
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/go-jose/go-jose/v4/jwt"
 	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/unicode/norm"
 
@@ -26,8 +28,8 @@ type Config struct {
 	Issuer     string   // required in tokens; "" for any
 	IgnoreCase bool     // see Canonical
 
-	// OnMissingAudience is called when a token is refused only because Audience is empty. It may be nil.
-	OnMissingAudience func()
+	// OnOtherAudience is called with the audiences of a token that is refused only because of them. It may be nil.
+	OnOtherAudience func(named []string)
 }
 
 // Identifier extracts names from requests. It is immutable, and safe for concurrent use.
@@ -84,8 +86,8 @@ func (i *Identifier) verify(token string) (string, time.Time, error) {
 		return "", time.Time{}, err
 	}
 	until, err := c.validate(i.cfg, i.now())
-	if errors.Is(err, errTokenAudience) && i.cfg.Audience == "" && i.cfg.OnMissingAudience != nil {
-		i.cfg.OnMissingAudience()
+	if errors.Is(err, errTokenAudience) && i.cfg.OnOtherAudience != nil {
+		i.cfg.OnOtherAudience(*cmp.Or(c.Audience, new(jwt.Audience)))
 	}
 	if err != nil {
 		return "", time.Time{}, err

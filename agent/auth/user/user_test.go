@@ -14,6 +14,8 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -224,7 +226,7 @@ func TestInvalidTokensAreRejectedWithTheirReason(t *testing.T) {
 			"sub": "ada", "i\u017f\u017f": "https://id.example", "aud": "bi", "exp": at().Add(time.Hour).Unix(),
 		}), errTokenIssuer},
 		{"a list", b64([]byte("[]")) + "." + b64([]byte("{}")) + ".", errTokenForm},
-		{"too long", strings.Repeat("a", maxToken+1), errTokenForm},
+		{"too long", strings.Repeat("a", maxToken+1), errTokenSize},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			name, _, err := id.Name("bearer " + c.token)
@@ -449,7 +451,7 @@ func TestHarmlessKeyQuirksAreAcceptedButWeakKeysAndOddTokensAreNot(t *testing.T)
 func TestWithoutAConfiguredAudienceOnlyTokensThatNameNoneAreAccepted(t *testing.T) {
 	i := newIssuer(t)
 	reports := 0
-	id := i.identifier(func(c *Config) { c.Audience, c.OnMissingAudience = "", func() { reports++ } })
+	id := i.identifier(func(c *Config) { c.Audience, c.OnOtherAudience = "", func([]string) { reports++ } })
 	for _, c := range []struct {
 		audience any
 		want     error
@@ -461,5 +463,28 @@ func TestWithoutAConfiguredAudienceOnlyTokensThatNameNoneAreAccepted(t *testing.
 	}
 	if reports != 3 {
 		t.Errorf("%d refusals were reported, want 3", reports)
+	}
+}
+
+func TestAudienceThatDiffersFromTheConfiguredOneIsReported(t *testing.T) {
+	i := newIssuer(t)
+	var reports [][]string
+	id := i.identifier(func(c *Config) { c.OnOtherAudience = func(named []string) { reports = append(reports, named) } })
+
+	for _, claims := range []map[string]any{validClaims(), claimsWith("aud", "canteen"), claimsWith("aud", nil), claimsWith("iss", "other")} {
+		_, _, _ = id.Name(i.token(map[string]any{"alg": HS256}, claims))
+	}
+	if got := fmt.Sprint(reports); got != "[[canteen] []]" {
+		t.Errorf("the reported audiences are %s, want the other one and the missing one", got)
+	}
+}
+
+func TestTokenWithAllGroupsThatEntraSendsIsAccepted(t *testing.T) {
+	i := newIssuer(t)
+	groups := slices.Repeat([]string{"3f2504e0-4f89-11d3-9a0c-0305e82c3301"}, 200)
+
+	token := i.token(map[string]any{"alg": HS256}, claimsWith("groups", groups))
+	if name, _, err := i.identifier().Name(token); name == "" || len(token) < 10_000 {
+		t.Errorf("a token of %d bytes gave the name %q and %v, want a user", len(token), name, err)
 	}
 }

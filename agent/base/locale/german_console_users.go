@@ -64,6 +64,43 @@ func germanConsoleUsers() map[string]string {
 		"a token for programs of %s (created by %s) keeps its access and its groups (%s); if %s holds it, run usher user-token revoke %s": "" +
 			"ein Token für Programme von %s (erstellt von %s) behält seinen Zugriff und seine Gruppen (%s); " +
 			"falls %s es besitzt, widerrufen Sie es mit usher user-token revoke %s",
+		"removing user %s revokes the join token %s":   "das Entfernen von %s widerruft das Beitritts-Token %s",
+		"disabling user %s suspends the join token %s": "das Sperren von %s setzt das Beitritts-Token %s aus",
+		"a join token (created by %s) still admits machines; if %s holds it, run usher join-token revoke %s": "" +
+			"ein Beitritts-Token (erstellt von %s) lässt weiter Rechner zu; falls %s es besitzt, widerrufen Sie es mit usher join-token revoke %s",
+		"the token %s for programs of %s loses the group %s, and cannot get it back": "" +
+			"das Token %s für Programme von %s verliert die Gruppe %s und kann sie nicht zurückerhalten",
+		"a later user %s does not get this access, unless you remove this one with --keep-access": "" +
+			"ein späterer Benutzer %s erhält diesen Zugriff nur, wenn Sie diesen mit --keep-access entfernen",
+		"rule %s has the name %s, and would apply to a later user of that name": "die Regel %s nennt %s und gälte für einen späteren Namensvetter",
+		"the API token %s (%s) was only for app %s, and is revoked":             "das API-Token %s (%s) galt nur für die App %s und ist widerrufen",
+		"the API tokens that were only for app %s are revoked, except yours": "" +
+			"die API-Token, die nur für die App %s galten, sind widerrufen, Ihres ausgenommen",
+		"the API token %s would also cover a later app %s; to end it, run usher token revoke %s": "" +
+			"das API-Token %s würde auch für eine spätere App %s gelten; widerrufen Sie es mit usher token revoke %s",
+		"this change does not hold yet at nodes that are out of contact; until they are back, stop them if users can reach them": "" +
+			"diese Änderung gilt noch nicht auf Knoten ohne Kontakt; stoppen Sie diese bis zu ihrer Rückkehr, falls Benutzer sie erreichen",
+
+		"the tokens are withheld, because they need the role admin": "die Token werden nicht angezeigt, weil sie die Rolle admin erfordern",
+		"the local user %s cannot sign in, because no provider for local users is in use": "" +
+			"der lokale Benutzer %s kann sich nicht anmelden, weil kein Anbieter für lokale Benutzer verwendet wird",
+		"there is no local user %s, so no one can sign in under this name": "" +
+			"es gibt keinen lokalen Benutzer %s, daher kann sich niemand unter diesem Namen anmelden",
+		"only the identity provider knows this user's groups, so what groups give is missing unless you name them": "" +
+			"nur der Identitätsanbieter kennt die Gruppen dieses Benutzers; was Gruppen erlauben, fehlt, sofern Sie diese nicht angeben",
+		"After too many wrong passwords, the account is locked until %s.": "Nach zu vielen falschen Passwörtern ist das Konto bis %s blockiert.",
+
+		"Groups: %s. Role: %s.":            "Gruppen: %s. Rolle: %s.",
+		"The user is disabled.":            "Der Benutzer ist gesperrt.",
+		"The sessions of %s are missing.":  "Die Sitzungen von %s fehlen.",
+		"The user can open nothing.":       "Der Benutzer kann nichts öffnen.",
+		"The user has none.":               "Der Benutzer hat keine.",
+		"Document or path":                 "Dokument oder Pfad",
+		"Show all access":                  "Gesamten Zugriff anzeigen",
+		"needs no grant":                   "braucht keine Berechtigung",
+		"reserved for others":              "für andere reserviert",
+		"unless a rule or setting refuses": "sofern keine Regel oder Einstellung ablehnt",
+		"suspended":                        "ausgesetzt",
 
 		"The user %s is saved":                "Der Benutzer %s ist gespeichert",
 		"none: opens applications only":       "keine: öffnet nur Anwendungen",

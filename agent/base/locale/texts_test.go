@@ -37,7 +37,8 @@ func TestGermanCatalogMatchesTheTextsInUse(t *testing.T) {
 		"locale.go", "../../engine/apps/page.go", "../../door/*.go", problemFile, "../../door/page/seat.go", "../../door/signin/*.go",
 		"../../door/portal/*.go",
 		"../../door/portal/*.html", "../../door/ending/*.go", "../../admin/console/*.go", "../../admin/console/pages/*.html",
-		"../../admin/safeguard/*.go", "../../admin/access/leaver.go", "../../admin/access/losses.go",
+		"../../admin/safeguard/*.go", "../../admin/access/leaver.go", "../../admin/access/losses.go", "../../admin/access/person.go",
+		"../../admin/access/user.go", "../../admin/files/apprights.go",
 	} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {

@@ -16,6 +16,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
+// ClockPath is the route that responds with a ClockAnswer.
+const ClockPath = "/v1/internal/clock"
+
 // ClockAnswer is a node's wall clock.
 type ClockAnswer struct {
 	api.Meta
@@ -38,7 +41,7 @@ func (c *Client) Clock(ctx context.Context, node peer.ID, now func() time.Time) 
 	for range clockTries {
 		var out ClockAnswer
 		before := now()
-		err = c.Call(ctx, node, http.MethodGet, "/v1/internal/clock", nil, &out)
+		err = c.Call(ctx, node, http.MethodGet, ClockPath, nil, &out)
 		after := now()
 		if err != nil {
 			break

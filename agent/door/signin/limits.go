@@ -69,8 +69,8 @@ func newGuessCounter(most int, pause time.Duration) *guessCounter {
 	return &guessCounter{most: most, pause: pause, tries: map[AccountHash]guessCount{}}
 }
 
-// try counts one more attempt and returns 0, or returns the time until one is allowed, in whole seconds.
-func (c *guessCounter) try(a AccountHash, now time.Time) time.Duration {
+// try counts one more attempt and returns 0, or returns the time until one is allowed, in whole seconds. A peek is not counted.
+func (c *guessCounter) try(a AccountHash, now time.Time, isPeek bool) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k, known := c.tries[a]
@@ -82,7 +82,9 @@ func (c *guessCounter) try(a AccountHash, now time.Time) time.Duration {
 	case k.n >= c.most:
 		return (k.until.Sub(now) + time.Second - 1).Truncate(time.Second)
 	}
-	c.tries[a] = guessCount{k.n + 1, now.Add(c.pause)}
+	if !isPeek {
+		c.tries[a] = guessCount{k.n + 1, now.Add(c.pause)}
+	}
 	return 0
 }
 
@@ -104,6 +106,7 @@ type AttemptRequest struct {
 	Right   bool   `json:"right,omitempty"`  // the attempt succeeded; if false, an attempt is about to be made
 	Deputy  bool   `json:"deputy,omitempty"` // the two counting doors are unreachable, so the receiver counts in their place
 	Ticket  bool   `json:"ticket,omitempty"` // Account identifies a Kerberos ticket, which may be used only once
+	Peek    bool   `json:"peek,omitempty"`   // no attempt is made; needs feature level 17
 }
 
 // AttemptResponse says how long the user must wait. 0 allows the attempt.
@@ -117,15 +120,15 @@ func (svc *Service) ServeAttempt(q AttemptRequest) (AttemptResponse, error) {
 	if err != nil || len(b) != len(AccountHash{}) {
 		return AttemptResponse{}, errors.New("invalid account hash")
 	}
-	return AttemptResponse{int64(svc.counter(q).take(AccountHash(b), q.Right, svc.cfg.Now()) / time.Second)}, nil
+	return AttemptResponse{int64(svc.counter(q).take(AccountHash(b), q, svc.cfg.Now()) / time.Second)}, nil
 }
 
-func (c *guessCounter) take(a AccountHash, right bool, now time.Time) time.Duration {
-	if right {
+func (c *guessCounter) take(a AccountHash, q AttemptRequest, now time.Time) time.Duration {
+	if q.Right {
 		c.forget(a)
 		return 0
 	}
-	return c.try(a, now)
+	return c.try(a, now, q.Peek)
 }
 
 // counter returns the counter that q refers to.
@@ -153,6 +156,11 @@ func (svc *Service) guess(ctx context.Context, dir *peers.Directory, a AccountHa
 	return svc.count(ctx, dir, a, AttemptRequest{Right: right})
 }
 
+// LockedFor returns how long it takes until an account's passwords are checked again.
+func (svc *Service) LockedFor(ctx context.Context, dir *peers.Directory, a AccountHash) time.Duration {
+	return svc.count(ctx, dir, a, AttemptRequest{Peek: true})
+}
+
 // count sends a password attempt to the doors that count the account's attempts or, if none of them responds, to the next reachable door.
 // It returns how long the user must wait if one of these doors refuses the attempt, and otherwise 0.
 func (svc *Service) count(ctx context.Context, dir *peers.Directory, a AccountHash, q AttemptRequest) time.Duration {
@@ -172,7 +180,7 @@ func (svc *Service) count(ctx context.Context, dir *peers.Directory, a AccountHa
 		return 0
 	}
 	q.Deputy = true // no door has counted, which means that this node was removed from the cluster, so count here
-	return svc.counter(q).take(a, q.Right, svc.cfg.Now())
+	return svc.counter(q).take(a, q, svc.cfg.Now())
 }
 
 // countAt asks one door to count an attempt. answered is false if that door is unreachable.
@@ -180,7 +188,7 @@ func (svc *Service) countAt(
 	ctx context.Context, dir *peers.Directory, who peer.ID, a AccountHash, q AttemptRequest,
 ) (wait time.Duration, answered bool) {
 	if who == svc.cfg.Self {
-		return svc.counter(q).take(a, q.Right, svc.cfg.Now()), true
+		return svc.counter(q).take(a, q, svc.cfg.Now()), true
 	}
 	if svc.cfg.Peers.IsLost(dir, who) {
 		return 0, false

@@ -51,7 +51,7 @@ func TestAllowedPasswordAttemptsNeverLockTheAccount(t *testing.T) {
 		now, last, count, allowed := time.Unix(0, 0), time.Time{}, 0, 0
 		for range 20_000 {
 			now = now.Add(time.Duration(rng.Int64N(int64(pace))))
-			if c.sweep(now); c.try(AccountHash{1}, now) > 0 {
+			if c.sweep(now); c.try(AccountHash{1}, now, false) > 0 {
 				continue
 			}
 			arrives := now.Add(time.Duration(rng.Int64N(int64(providerTimeout))))

@@ -21,19 +21,29 @@ func userCommand(p *command.Program) *cli.Command {
 	role := command.StringFlag("role", "ROLE", "role of this local account in the console and the API, such as author or admin, or none")
 	password := command.StringFlag("password-file", "FILE", "file that contains the password; - is standard input (default: prompt for it)")
 	return &cli.Command{
-		Name: "user", Usage: "manage local users, and sign users out",
+		Name: "user", Usage: "manage local users, show what users can open, and sign them out",
 		Subcommands: []*cli.Command{
 			{
 				Name: "add", Usage: "add a local user with a password", ArgsUsage: "USER",
 				Description: "Local users can sign in if the active provider is of kind local or ldap. The cluster stores only a hash " +
 					"of the password.",
-				Flags: []cli.Flag{password, groups, role}, Action: p.Action(command.Exactly(1), userAdd),
+				Flags: []cli.Flag{password, groups, role, command.YesFlag()}, Action: p.Action(command.Exactly(1), userAdd),
 			},
 			{
 				Name: "set", Usage: "change a local user's groups or role", ArgsUsage: "USER",
-				Description: "The groups that you specify replace the current ones; --group '' removes them all. The change takes " +
-					"effect within seconds, also for open pages, the console and terminals.",
-				Flags: []cli.Flag{groups, role}, Action: p.Action(command.Exactly(1), userSet),
+				Description: "The groups of --group replace the current ones; --group '' removes them all. The change takes effect within " +
+					"seconds, also for open pages, the console and terminals. The user's tokens lose the groups that the user loses.",
+				Flags: []cli.Flag{
+					command.RepeatedFlag("add-group", "NAME", "add a group and keep the others"),
+					command.RepeatedFlag("remove-group", "NAME", "remove a group"), groups, role, command.YesFlag(),
+				},
+				Action: p.Action(command.Exactly(1), userSet),
+			},
+			{
+				Name: "show", Usage: "show what a user holds and can open", ArgsUsage: "USER",
+				Description: "USER may also be a name from an identity provider or a proxy. The tokens need the role admin.",
+				Flags:       []cli.Flag{command.RepeatedFlag("group", "NAME", "a group of a user who is not a local one")},
+				Action:      p.Action(command.Exactly(1), userShow),
 			},
 			{
 				Name: "password", Usage: "change a local user's password", ArgsUsage: "USER",
@@ -54,7 +64,7 @@ func userCommand(p *command.Program) *cli.Command {
 			{
 				Name: "remove", Usage: "remove a local user, with their access and their tokens", ArgsUsage: "USER",
 				Description: "The user is signed out everywhere. While local users can sign in, the name is dropped from grants and roles. " +
-					"The tokens that are named after the user and the admin tokens that the user has created are revoked, except yours.",
+					"The tokens that are named after the user and the admin and join tokens that the user has created are revoked, except yours.",
 				Flags: []cli.Flag{
 					command.BoolFlag("keep-access", "leave the name in grants and roles, for the next user who has it"),
 					command.BoolFlag("revoke-tokens", "also revoke the other tokens that the user has created"), command.YesFlag(),
@@ -143,16 +153,44 @@ func userAdd(c *command.Call) error {
 }
 
 func userSet(c *command.Call) error {
-	if !c.CLI.IsSet("group") && !c.CLI.IsSet("role") {
+	isEdit := c.CLI.IsSet("add-group") || c.CLI.IsSet("remove-group")
+	switch {
+	case isEdit && c.CLI.IsSet("group"):
+		return command.Usage("omit one of them", "--add-group and --remove-group cannot be combined with --group")
+	case !isEdit && !c.CLI.IsSet("group") && !c.CLI.IsSet("role"):
 		return command.Usage("see usher user set --help", "there is nothing to change")
 	}
+	role, err := userRole(c)
+	if err != nil {
+		return err
+	}
+
 	return userChange(c, func(u *api.UserChange) (err error) {
-		if c.CLI.IsSet("group") {
-			u.Groups = userGroups(c)
-		}
-		u.Role, err = userRole(c)
+		u.Role = role
+		u.Groups, err = nextGroups(c, u.Groups)
 		return err
 	})
+}
+
+// nextGroups applies the flags for groups to a user's current ones.
+func nextGroups(c *command.Call, current []string) ([]string, error) {
+	if c.CLI.IsSet("group") {
+		next := userGroups(c)
+		lost := grant.Lost(current, next)
+		if len(lost) == 0 || !c.Terminal.In {
+			return next, nil
+		}
+		return next, c.Confirm("--group replaces all groups, unlike --add-group: take %s out of %s", c.Arg(0), strings.Join(lost, ", "))
+	}
+
+	add, remove := c.CLI.StringSlice("add-group"), c.CLI.StringSlice("remove-group")
+	if len(grant.Lost(add, remove)) < len(add) {
+		return nil, command.Usage("omit one of them", "a group is in both --add-group and --remove-group")
+	}
+	for _, group := range grant.Lost(remove, current) {
+		c.Warn("user %s is not in the group %s", c.Arg(0), group)
+	}
+	return append(grant.Lost(current, remove), grant.Lost(add, current)...), nil
 }
 
 func userPassword(c *command.Call) error {
@@ -187,14 +225,14 @@ func localUser(c *command.Call) (api.User, error) {
 
 func userPrint(c *command.Call, u api.User) error {
 	return c.Print(u, func(o *output.Printer) {
-		o.Facts("user", u.Name, "groups", strings.Join(u.Groups, ", "), "role", u.Role, "state", userState(u),
+		o.Facts("user", u.Name, "groups", strings.Join(u.Groups, ", "), "role", u.Role, "state", userState(u.Disabled),
 			"changed", c.RelativeTime(u.At)+" by "+u.By)
 		o.Warnings(u.Warnings)
 	})
 }
 
-func userState(u api.User) string {
-	if u.Disabled {
+func userState(isDisabled bool) string {
+	if isDisabled {
 		return "disabled"
 	}
 	return "enabled"
@@ -202,7 +240,7 @@ func userState(u api.User) string {
 
 func userList(c *command.Call) error {
 	return command.PrintList(c, c.API.Users, []string{"USER", "GROUPS", "ROLE", "STATE", "CHANGED"}, func(u api.User) []string {
-		return []string{u.Name, strings.Join(u.Groups, ", "), u.Role, userState(u), c.RelativeTime(u.At) + " by " + u.By}
+		return []string{u.Name, strings.Join(u.Groups, ", "), u.Role, userState(u.Disabled), c.RelativeTime(u.At) + " by " + u.By}
 	})
 }
 
@@ -254,8 +292,8 @@ func userSignOut(c *command.Call) error {
 }
 
 const aboutUserTokens = "If users must sign in, a program can send this token as Authorization: Bearer to act as USER in one application. " +
-	"The identity provider is not consulted: the token has the groups that you specify, or else those that a local user has now, until it " +
-	"expires or you revoke it. For example:\n" +
+	"The identity provider is not consulted: the token has the groups that you specify, or else those that a local user has now. " +
+	"It loses a group when the local user does, and never gains one. For example:\n" +
 	"  usher user-token create ada@corp.example --application wiki --group finance --note 'nightly export' --ttl 30d"
 
 func userTokenCommand(p *command.Program) *cli.Command {
@@ -271,7 +309,7 @@ func userTokenCommand(p *command.Program) *cli.Command {
 					command.StringFlag("note", "TEXT", "what the token is for"),
 					command.WithDefault(command.StringFlag("ttl", "DURATION",
 						"time until the token expires, such as 12h or 30d, at most 365d"), "90d"),
-					command.BoolFlag("quiet", "print only the token"),
+					command.BoolFlag("quiet", "print only the token"), command.YesFlag(),
 				},
 				Action: p.Action(command.Exactly(1), userTokenCreate),
 			},

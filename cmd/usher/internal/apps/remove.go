@@ -13,10 +13,10 @@ import (
 func remove(c *command.Call) error {
 	name, spec := c.Arg(0), api.AppRemoval{KeepData: c.CLI.Bool("keep-data")}
 	a, err := command.InvokeWith(c, c.API.App, name)
-	question := "remove app %s, with its data, its secrets and its grants"
+	question := "remove app %s, with its data, its secrets, its grants and its tokens"
 	switch {
 	case command.IsCode(err, api.CodeNotFound) && !spec.KeepData:
-		question = "there is no app %s. Delete any data, secrets, grants and own host that are left of it"
+		question = "there is no app %s. Delete any data, secrets, grants, tokens and own host that are left of it"
 	case err != nil:
 		return err
 	case spec.KeepData:
@@ -54,7 +54,7 @@ func remove(c *command.Call) error {
 			o.Line("task %s is removed", a.Refresh.Task)
 		}
 		for _, grant := range done.Grants {
-			o.Line("grant %s is removed", grant)
+			o.Line("grant %s is removed; --keep-data would have kept it", grant)
 		}
 		o.Line("app %s is removed; tasks that name it stay", name)
 	})

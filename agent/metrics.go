@@ -78,7 +78,7 @@ func (m licenseMetrics) Collect(ch chan<- prometheus.Metric) {
 func countMissing(nodes []*fsm.Node, peers []peer.Peer) int {
 	n, live := 0, make(map[peer.ID]bool, len(peers))
 	for _, p := range peers {
-		live[p.ID] = p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect
+		live[p.ID] = p.Status.Running()
 	}
 	for _, id := range peer.Unreachable(peers) {
 		delete(live, id)

@@ -83,7 +83,7 @@ func seatedSessions(out []seats.Session, d *door.Door, v fsm.View) []seats.Sessi
 // lostSince reports whether a node is down, and since when. The time is never earlier than this agent's start or the time when the
 // node joined.
 func lostSince(v fsm.View, p peer.Peer, started time.Time) (time.Time, bool) {
-	if p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect {
+	if p.Status.Running() {
 		return time.Time{}, false
 	}
 	since := p.Since

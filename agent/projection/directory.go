@@ -197,7 +197,7 @@ func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID, site
 func sinceHealthy(cs []placement.Candidate, before map[string]time.Time, now time.Time) map[string]time.Time {
 	after := make(map[string]time.Time, len(cs))
 	for i := range cs {
-		if cs[i].Health != peer.Healthy || cs[i].Status != peer.StatusAlive && cs[i].Status != peer.StatusSuspect {
+		if cs[i].Health != peer.Healthy || !cs[i].Status.Running() {
 			cs[i].Since, after[cs[i].Identity()] = time.Time{}, time.Time{}
 			continue
 		}

@@ -156,6 +156,9 @@ const (
 	StatusUnknown Status = "unknown" // a member that gossip has not seen since this agent started
 )
 
+// Running reports whether a node may still be at work. A suspect one may only be overloaded.
+func (s Status) Running() bool { return s == StatusAlive || s == StatusSuspect }
+
 // Health is an engine's health as determined by its local agent.
 type Health string
 

@@ -19,7 +19,6 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/fsm"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 const (
@@ -52,7 +51,7 @@ func (h *Service) report() report {
 // liveNodes returns this node and those that gossip sees, in an order on which all nodes agree.
 func liveNodes(s overview.State) (out []api.Ref) {
 	for _, n := range s.View.Nodes() {
-		if status := s.Peers.Of(n.ID).Status; n.ID == s.Self || status == peer.StatusAlive || status == peer.StatusSuspect {
+		if n.ID == s.Self || s.Peers.Of(n.ID).Status.Running() {
 			out = append(out, api.Ref{ID: n.ID, Name: n.Name})
 		}
 	}

@@ -136,7 +136,7 @@ func nodeFinder() rest.Finder[api.Node] {
 		},
 		States: func(n api.Node, in func(string)) {
 			in(string(n.State))
-			if n.Status != peer.StatusAlive && n.Status != peer.StatusSuspect {
+			if !n.Status.Running() {
 				in(stateAway)
 			} else {
 				in(stateUp + string(n.State))

@@ -76,7 +76,7 @@ func (p *nodePage) lead() string {
 	switch {
 	case n.Status == peer.StatusFailed && !n.Since.IsZero():
 		return p.T("This node has been unreachable since %s. Other nodes are serving its users.", p.When(n.Since))
-	case n.Status != peer.StatusAlive && n.Status != peer.StatusSuspect:
+	case !n.Status.Running():
 		return p.T("This node is unreachable. Other nodes are serving its users.")
 	case len(n.Engines) == 0 && len(n.Forwards) > 0:
 		out = append(out, p.T("This node forwards to %s.", p.Some(n.Forwards)))

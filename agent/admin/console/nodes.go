@@ -74,9 +74,7 @@ func (v *request) Reach(n api.Node) badge {
 }
 
 // Reports is false for a node that is down, whose load is therefore unknown.
-func (v *request) Reports(n api.Node) bool {
-	return n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect
-}
+func (v *request) Reports(n api.Node) bool { return n.Status.Running() }
 
 // Memory returns the node's memory usage in thousandths.
 func (v *request) Memory(n api.Node) int {

@@ -370,7 +370,7 @@ func licenseLosses(s overview.State, next *fsm.License) []string {
 // sessionsWithSeats counts the open sessions that would take a seat.
 func sessionsWithSeats(s overview.State) (open int) {
 	for _, n := range s.Nodes() {
-		isLost := n.Status != peer.StatusAlive && n.Status != peer.StatusSuspect // Its sessions have moved.
+		isLost := !n.Status.Running() // Its sessions have moved.
 		for _, e := range n.Engines {
 			if !isLost && s.View.TakesSeats(e.Name) {
 				open += e.Sessions

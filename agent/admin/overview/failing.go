@@ -43,7 +43,7 @@ func failingOf(s State) failingEngines {
 	parts := map[peer.EngineID][]peer.Outcomes{}
 	for _, n := range s.members() {
 		// The report of a lost node is obsolete.
-		if p := s.Peers.Of(n.ID); p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect {
+		if p := s.Peers.Of(n.ID); p.Status.Running() {
 			for _, e := range p.Load.Engines {
 				key := s.engineKey(peer.MakeEngineID(n.ID, e.Name))
 				parts[key] = append(parts[key], e.Outcomes)

@@ -33,10 +33,7 @@ func (s State) quorum() placement.Quorum {
 
 // cannotReach returns the running voters to which a running voter reports a broken link.
 func (s State) cannotReach(id peer.ID) []peer.ID {
-	isOut := func(id peer.ID) bool {
-		status := s.Peers.Of(id).Status
-		return status != peer.StatusAlive && status != peer.StatusSuspect || !slices.Contains(s.Raft.Voters, id)
-	}
+	isOut := func(id peer.ID) bool { return !s.Peers.Of(id).Status.Running() || !slices.Contains(s.Raft.Voters, id) }
 	if isOut(id) {
 		return nil
 	}

@@ -18,7 +18,7 @@ func Sites(nodes []api.Node) []api.Site {
 		if n.Status == peer.StatusAlive {
 			s.NodesAlive++
 		}
-		if n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect {
+		if n.Status.Running() {
 			s.Sessions += n.Load.Sessions
 		}
 		if n.Voter {

@@ -145,7 +145,7 @@ func countsOf(s State) api.Counts {
 			if e.Failing && alive {
 				n.EnginesFailing++
 			}
-			if node.Status == peer.StatusAlive || node.Status == peer.StatusSuspect {
+			if node.Status.Running() {
 				n.Sessions += e.Sessions // Lost nodes are skipped, because their sessions have moved.
 			}
 		}

@@ -387,7 +387,7 @@ func (s State) centralWarning(code string, central api.Node, nodes []api.Node) a
 	isReached := false
 	for _, n := range nodes {
 		p := s.Peers.Of(n.ID)
-		isReporting := p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect
+		isReporting := p.Status.Running()
 		switch {
 		case n.Central || !isReporting:
 		case slices.Contains(p.Load.Unreachable, central.ID):

@@ -232,10 +232,7 @@ func (a *Autopilot) moveVoters(ctx context.Context, view fsm.View) (bool, error)
 
 func isServer(n *fsm.Node) bool { return n.Class == peer.ClassServer }
 
-func (a *Autopilot) alive(id peer.ID) bool {
-	status := a.nodes.Peer(id).Status
-	return status == peer.StatusAlive || status == peer.StatusSuspect
-}
+func (a *Autopilot) alive(id peer.ID) bool { return a.nodes.Peer(id).Status.Running() }
 
 // isLost reports whether a voter may be demoted: gossip has not seen it for voterGrace, and it does not respond to a direct call
 // either. Gossip alone is not enough, because it lags when nodes restart quickly, and the leader could then demote healthy

@@ -101,12 +101,11 @@ func (c *Central) countAlive(ctx context.Context, voters []peer.ID, leader peer.
 	for _, id := range voters {
 		p := c.Nodes.Peer(id)
 		isCutOff := slices.Contains(self.Load.BrokenLinks, id) || slices.Contains(p.Load.BrokenLinks, self.ID)
-		isRunning := p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect
 		hasWitness := leader != "" && leader != self.ID && leader != id
 		switch {
 		case !isCutOff || !hasWitness:
 			asked = append(asked, id)
-		case isRunning && !slices.Contains(unreachable, id):
+		case p.Status.Running() && !slices.Contains(unreachable, id):
 			alive++
 		}
 	}

@@ -27,7 +27,7 @@ type engineHistory struct {
 
 // next returns the history after a look at the node. occupied means that the node is not to be judged now; see isOccupied.
 func (h engineHistory) next(p peer.Peer, occupied bool, now time.Time) engineHistory {
-	if p.Status != peer.StatusAlive && p.Status != peer.StatusSuspect || len(p.Load.Engines) == 0 {
+	if !p.Status.Running() || len(p.Load.Engines) == 0 {
 		return engineHistory{}
 	}
 	healthy := slices.ContainsFunc(p.Load.Engines, func(e peer.EngineLoad) bool { return e.Health == peer.Healthy })

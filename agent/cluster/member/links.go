@@ -2,10 +2,10 @@ package member
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,17 +49,16 @@ type linkFailure struct {
 func NewLinks(nodes *Dialer, voters func() []peer.ID, file string) *Links {
 	l := &Links{nodes: nodes, voters: voters, file: file}
 
+	var broken []peer.ID
 	text, err := durable.ReadFile(file, maxLinksFile)
+	if err == nil {
+		err = json.Unmarshal(text, &broken)
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		nodes.Log.Warn().Err(err).Msg("cannot read which links were broken; checking them again")
 	}
 
-	var broken []peer.ID
-	for id := range strings.FieldsSeq(string(text)) {
-		if peer.ID(id).Valid() {
-			broken = append(broken, peer.ID(id))
-		}
-	}
+	broken = slices.DeleteFunc(broken, func(id peer.ID) bool { return !id.Valid() })
 	l.broken.Store(&broken)
 	return l
 }
@@ -124,10 +123,7 @@ func (l *Links) save(broken []peer.ID) {
 	}
 	l.broken.Store(&broken)
 
-	var text []byte
-	for _, id := range broken {
-		text = append(append(text, id...), '\n')
-	}
+	text, _ := json.Marshal(broken) //nolint:errchkjson // a list of strings
 	if err := durable.WriteFile(l.file, text); err != nil {
 		l.nodes.Log.Warn().Err(err).Msg("cannot record which links are broken")
 	}
@@ -146,7 +142,7 @@ func (l *Links) check(ctx context.Context, voters []peer.ID) (working []peer.ID,
 	var wg sync.WaitGroup
 	for _, id := range voters {
 		p := l.nodes.Peer(id)
-		if id == l.nodes.Self || p.Status != peer.StatusAlive && p.Status != peer.StatusSuspect {
+		if id == l.nodes.Self || !p.Status.Running() {
 			continue
 		}
 

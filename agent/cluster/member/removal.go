@@ -88,7 +88,7 @@ func (r *Removals) WatchSelf(ctx context.Context) error {
 func (r *Removals) warnIfSplit(ctx context.Context) {
 	alive := map[peer.ID]bool{r.Self: true}
 	for _, p := range r.Nodes.gossip.Load().Peers() {
-		alive[p.ID] = p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect // A suspect may only be overloaded.
+		alive[p.ID] = p.Status.Running()
 	}
 
 	for _, n := range r.View().Nodes() {

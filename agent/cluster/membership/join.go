@@ -240,11 +240,7 @@ func (j *joiner) alive(id peer.ID) bool {
 // isJoined reports whether memberlist is sure to know a peer. It may have forgotten one that keepSuspect holds.
 func (j *joiner) isJoined(p peer.Peer) bool {
 	mayBeHeld := p.Status == peer.StatusSuspect && j.m.cfg.Delayed(p.ID)
-	return isMember(p) && !mayBeHeld
-}
-
-func isMember(p peer.Peer) bool {
-	return p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect
+	return p.Status.Running() && !mayBeHeld
 }
 
 // join connects to a contact and exchanges state with it, unless it is already a
@@ -395,7 +391,7 @@ func (j *joiner) warnIfIsolated(tried int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	isolated := tried > 0 && j.reached == 0 && !slices.ContainsFunc(j.m.Peers(), func(p peer.Peer) bool {
-		return p.ID != j.m.cfg.Self && isMember(p)
+		return p.ID != j.m.cfg.Self && p.Status.Running()
 	})
 	if isolated && !j.isolated {
 		j.warnAt = time.Now().Add(isolationGrace)

@@ -213,7 +213,7 @@ func (m *Membership) attendsTo(peers []peer.Peer, suspect peer.ID) bool {
 func (m *Membership) publish(peers []peer.Peer) {
 	n := 0
 	for _, p := range peers {
-		if isMember(p) {
+		if p.Status.Running() {
 			n++
 		}
 	}

@@ -157,101 +157,86 @@ func decodeReport(b []byte) (report, error) {
 		}
 		r.Load.Engines = append(r.Load.Engines, e)
 	}
-	// The remaining parts are optional: empty ones at the end are omitted.
-	if d.err == nil && len(d.b) > 0 {
-		r.Load.Refuses = strings.ToValidUTF8(d.string("refusal", maxRefusal), "")
-	}
-	if d.err == nil && len(d.b) > 0 {
-		r.Load.Minute = peer.Minute{
-			Requests: int(d.uint("requests in a minute", math.MaxInt32)), Failures: int(d.uint("failures in a minute", math.MaxInt32)),
-			Users: int(d.uint("users", math.MaxInt32)),
-			Half:  time.Duration(d.uint("median response time", maxResponseTime)) * minuteUnit,
-			Most:  time.Duration(d.uint("tail response time", maxResponseTime)) * minuteUnit,
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		decodeAlarms(&d, &r.Load)
-	}
-	if d.err == nil && len(d.b) > 0 {
-		for i := range r.Load.Engines {
-			r.Load.Engines[i].Usage = decodeUsage(&d)
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		for i := range r.Load.Engines {
-			r.Load.Engines[i].ListHash = d.uint("list hash", math.MaxUint64)
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		for range d.uint("edge count", peer.MaxEdges) {
-			r.Load.Edges = append(r.Load.Edges, peer.EdgeID(d.uint("edge", math.MaxUint32)))
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		noReload := d.uint("engines without reloads", 1<<maxEngines-1)
-		for i := range r.Load.Engines {
-			r.Load.Engines[i].NoReload = noReload>>i&1 != 0
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		r.Load.DoorDown = d.byte("door") != 0
-	}
-	if d.err == nil && len(d.b) > 0 {
-		failures := d.uint("failing engines", 1<<(2*maxEngines)-1)
-		for i := range r.Load.Engines {
-			if u := &r.Load.Engines[i].Usage; u.Measured() {
-				u.Failures = min(peer.Failures(failures>>(2*i)&3), peer.FailuresConfirmed)
-			}
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		fromCluster := d.uint("engines of applications", 1<<maxEngines-1)
-		for i := range r.Load.Engines {
-			r.Load.Engines[i].FromCluster = fromCluster>>i&1 != 0
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		builtin := d.uint("built-in engines", 1<<maxEngines-1)
-		for i := range r.Load.Engines {
-			r.Load.Engines[i].Builtin = builtin>>i&1 != 0
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		for i := range r.Load.Engines {
-			r.Load.Engines[i].Traced = int(d.uint("traced sessions", math.MaxInt32))
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		r.Load.DiskHangs = d.byte("disk") != 0
-	}
-	if d.err == nil && len(d.b) > 0 {
-		for i := range r.Load.Engines {
-			r.Load.Engines[i].CertificateEnds = int64(d.uint("engine's certificate expiry", maxUnixTime))
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		for range d.uint("cause count", peer.MaxCauses) {
-			r.Load.Causes = append(r.Load.Causes, d.string("cause", maxCause))
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		r.Load.BrokenLinks = decodeIDs(&d)
-	}
-	if d.err == nil && len(d.b) > 0 {
-		tripped := d.uint("tripped engines", 1<<maxEngines-1)
-		for i := range r.Load.Engines {
-			r.Load.Engines[i].Tripped = tripped>>i&1 != 0
-		}
-	}
-	if d.err == nil && len(d.b) > 0 {
-		for i := range r.Load.Engines {
-			r.Load.Engines[i].Outcomes = decodeOutcomes(&d)
+
+	// Empty parts at the end are omitted.
+	for _, decode := range partDecoders {
+		if d.err == nil && len(d.b) > 0 {
+			decode(&d, &r.Load)
 		}
 	}
 	if d.err != nil {
 		return report{}, d.err
 	}
 	return r, nil
+}
+
+type partDecoder func(*decoder, *peer.Load)
+
+// partDecoders read the results of optionalParts, in the same order.
+//
+//nolint:gosec // The decoder checks each limit.
+var partDecoders = []partDecoder{
+	func(d *decoder, l *peer.Load) { l.Refuses = strings.ToValidUTF8(d.string("refusal", maxRefusal), "") },
+	decodeMinute,
+	decodeAlarms,
+	perEngine(func(d *decoder, e *peer.EngineLoad) { e.Usage = decodeUsage(d) }),
+	perEngine(func(d *decoder, e *peer.EngineLoad) { e.ListHash = d.uint("list hash", math.MaxUint64) }),
+	func(d *decoder, l *peer.Load) {
+		for range d.uint("edge count", peer.MaxEdges) {
+			l.Edges = append(l.Edges, peer.EdgeID(d.uint("edge", math.MaxUint32)))
+		}
+	},
+	engineBits("engines without reloads", 1, func(e *peer.EngineLoad, bits uint64) { e.NoReload = bits != 0 }),
+	func(d *decoder, l *peer.Load) { l.DoorDown = d.byte("door") != 0 },
+	engineBits("failing engines", 2, func(e *peer.EngineLoad, bits uint64) {
+		if e.Usage.Measured() {
+			e.Usage.Failures = min(peer.Failures(bits), peer.FailuresConfirmed)
+		}
+	}),
+	engineBits("engines of applications", 1, func(e *peer.EngineLoad, bits uint64) { e.FromCluster = bits != 0 }),
+	engineBits("built-in engines", 1, func(e *peer.EngineLoad, bits uint64) { e.Builtin = bits != 0 }),
+	perEngine(func(d *decoder, e *peer.EngineLoad) { e.Traced = int(d.uint("traced sessions", math.MaxInt32)) }),
+	func(d *decoder, l *peer.Load) { l.DiskHangs = d.byte("disk") != 0 },
+	perEngine(func(d *decoder, e *peer.EngineLoad) {
+		e.CertificateEnds = int64(d.uint("engine's certificate expiry", maxUnixTime))
+	}),
+	func(d *decoder, l *peer.Load) {
+		for range d.uint("cause count", peer.MaxCauses) {
+			l.Causes = append(l.Causes, d.string("cause", maxCause))
+		}
+	},
+	func(d *decoder, l *peer.Load) { l.BrokenLinks = decodeIDs(d) },
+	engineBits("tripped engines", 1, func(e *peer.EngineLoad, bits uint64) { e.Tripped = bits != 0 }),
+	perEngine(decodeOutcomes),
+}
+
+// perEngine reads a part that has a value for each engine.
+func perEngine(decode func(*decoder, *peer.EngineLoad)) partDecoder {
+	return func(d *decoder, l *peer.Load) {
+		for i := range l.Engines {
+			decode(d, &l.Engines[i])
+		}
+	}
+}
+
+// engineBits reads a part that is one number, with width bits for each engine.
+func engineBits(what string, width int, set func(*peer.EngineLoad, uint64)) partDecoder {
+	return func(d *decoder, l *peer.Load) {
+		all := d.uint(what, 1<<(width*maxEngines)-1)
+		for i := range l.Engines {
+			set(&l.Engines[i], all>>(width*i)&(1<<width-1))
+		}
+	}
+}
+
+//nolint:gosec // The decoder checks each limit.
+func decodeMinute(d *decoder, l *peer.Load) {
+	l.Minute = peer.Minute{
+		Requests: int(d.uint("requests in a minute", math.MaxInt32)), Failures: int(d.uint("failures in a minute", math.MaxInt32)),
+		Users: int(d.uint("users", math.MaxInt32)),
+		Half:  time.Duration(d.uint("median response time", maxResponseTime)) * minuteUnit,
+		Most:  time.Duration(d.uint("tail response time", maxResponseTime)) * minuteUnit,
+	}
 }
 
 // appendOutcomes encodes o. The clients follow only if there are failures.
@@ -267,15 +252,14 @@ func appendOutcomes(b []byte, o peer.Outcomes) []byte {
 }
 
 //nolint:gosec // The decoder checks each limit.
-func decodeOutcomes(d *decoder) peer.Outcomes {
+func decodeOutcomes(d *decoder, e *peer.EngineLoad) {
 	count := func() int { return int(d.uint("count of requests", math.MaxInt32)) }
-	o := peer.Outcomes{Requests: count(), Failures: count()}
-	if o.Failures > 0 {
-		for i := range o.Worst {
-			o.Worst[i] = peer.ClientFailures{Client: uint16(d.uint("client", math.MaxUint16)), Failures: count()}
+	e.Outcomes = peer.Outcomes{Requests: count(), Failures: count()}
+	if e.Outcomes.Failures > 0 {
+		for i := range e.Outcomes.Worst {
+			e.Outcomes.Worst[i] = peer.ClientFailures{Client: uint16(d.uint("client", math.MaxUint16)), Failures: count()}
 		}
 	}
-	return o
 }
 
 func decodeAlarms(d *decoder, l *peer.Load) {

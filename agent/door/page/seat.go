@@ -15,13 +15,12 @@ const seatSoon = time.Hour
 func SeatText(l locale.Locale, cause fsm.SeatCause, free time.Duration) string {
 	switch cause {
 	case fsm.SeatsTaken:
+		advice := l.T("A seat can stay reserved after its user has left. Please try again later, or ask your administrator.")
 		if free > 0 && free <= seatSoon {
-			minutes := int((free + time.Minute - 1) / time.Minute)
-			return l.T("All license seats available to you are in use.") + " " +
-				l.Count(minutes, "Please try again in a minute.", "Please try again in %s minutes.")
+			advice = l.Count(int((free+time.Minute-1)/time.Minute), "Please try again in a minute.", "Please try again in %s minutes.")
 		}
-		return l.T("All license seats available to you are in use.") + " " +
-			l.T("A seat can stay reserved after its user has left. Please try again later, or ask your administrator.")
+		return l.T("All license seats available to you are in use.") + " " + advice
+
 	case fsm.SeatsForMembers:
 		return l.T("The remaining license seats are reserved for certain groups. If you have just joined one, sign out and in again.")
 	case fsm.SeatsNeedSignIn:

@@ -171,7 +171,7 @@ func (c check) excusedAt() time.Time {
 func (dir *Directory) expectsWitness(self, id peer.ID, now time.Time) bool {
 	for other, n := range dir.Nodes {
 		recent := n.Status == peer.StatusFailed && now.Sub(n.Since) < excusePatience
-		running := n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect || recent
+		running := n.Status.Running() || recent
 		if running && other != self && other != id {
 			return true
 		}

@@ -30,7 +30,7 @@ const (
 	Affinity     = "affinity"
 	Outputs      = "outputs"
 	LastRestart  = "last-restart" // text: a start's number, and how many pages its planned exit disconnected
-	BrokenLinks  = "broken-links" // text: the ID of a voter on each line
+	BrokenLinks  = "broken-links" // JSON: a list of the IDs of voters
 	Outage       = "outage.json"
 	Logs         = "logs"
 	Snapshots    = "snapshots"

@@ -125,7 +125,7 @@ func Sum(nodes []peer.Peer, r Runs) Values {
 	var cpu, reports int
 	var memory, free uint64
 	for _, n := range nodes {
-		if n.Status != peer.StatusAlive && n.Status != peer.StatusSuspect {
+		if !n.Status.Running() {
 			continue
 		}
 		v[nodesAlive]++
@@ -193,7 +193,7 @@ func percentile(nodes []peer.Peer, share float64) time.Duration {
 }
 
 func counts(n peer.Peer) bool {
-	return (n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect) && n.Load.Minute.Requests > 0
+	return n.Status.Running() && n.Load.Minute.Requests > 0
 }
 
 // completedShare estimates the fraction of a node's requests that completed within the given number of nanoseconds.

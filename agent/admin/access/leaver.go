@@ -165,14 +165,15 @@ func (l Leaver) ending(held api.HeldTokens, all bool) api.HeldTokens {
 	held.API = slices.DeleteFunc(held.API, func(t api.Token) bool {
 		isNamed := strings.EqualFold(t.Name, l.Name)
 		isNamesakes := isNamed && t.Name != l.Name && l.Stored.User(t.Name) != nil // such as ben's, if Ben leaves
-		ends := !l.isProvidersUser() && !isNamesakes && (isNamed || t.Role == string(fsm.RoleAdmin))
+		isClearlyOwn := !isNamesakes && (isNamed || t.Role == string(fsm.RoleAdmin))
+		ends := isClearlyOwn && !l.isProvidersUser()
 		return l.Caller.Uses(t.ID) || !ends && !all
 	})
 
 	names := grant.NamesIn(l.Config, nil)
 	held.User = slices.DeleteFunc(held.User, func(t api.UserToken) bool { return !all && names.User(t.User) != l.Name })
 
-	// Whoever has a join token can become an administrator, on a machine of their own.
+	// A join token counts as an admin token, because root on the machine that it admits is an administrator.
 	if l.Stored.FeatureLevel() < fsm.LevelHolders || l.isProvidersUser() && !all {
 		held.Join = nil
 	}

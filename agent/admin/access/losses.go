@@ -68,7 +68,7 @@ func userLosses(l locale.Locale, before, after fsm.View, name string, ended []st
 	}
 
 	// Only an administrator can create user tokens and join tokens. The former may act as any user.
-	wasAdmin := losesRole && oldRole == fsm.RoleAdmin
+	losesAdmin := losesAll || losesRole && oldRole == fsm.RoleAdmin
 	held := tokensOf(before, name, l.Now)
 	held.API = slices.DeleteFunc(held.API, func(t api.Token) bool {
 		return !losesAll && (!losesRole || role.Includes(fsm.Role(t.Role)))
@@ -76,9 +76,9 @@ func userLosses(l locale.Locale, before, after fsm.View, name string, ended []st
 	held.User = slices.DeleteFunc(held.User, func(t api.UserToken) bool {
 		endsWithUser := t.User == name && (isRemoved || grant.IsDisabled(after, name))
 		keepsGroup := len(grant.Lost(t.Groups, left)) < len(t.Groups)
-		return endsWithUser || !losesAll && !keepsGroup && !wasAdmin
+		return endsWithUser || !keepsGroup && !losesAdmin
 	})
-	if !losesAll && !wasAdmin {
+	if !losesAdmin {
 		held.Join = nil
 	}
 	return append(out, keptTokens(l, held, name, ended)...)

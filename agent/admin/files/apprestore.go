@@ -84,7 +84,8 @@ func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
 	held := access.HoldingsOf(f.view, f.view, access.Holder{App: f.name}, c.Now())
 	hasRights := hasRightsToEnd(c, f, held)
 	_, hasHistory := f.keptHistory()
-	if err != nil && (c.ProblemOf(err).Code != api.CodeNotFound || !hasRights && !hasHistory) {
+	hasRemains := hasRights || hasHistory
+	if err != nil && (c.ProblemOf(err).Code != api.CodeNotFound || !hasRemains) {
 		return nil, err
 	}
 

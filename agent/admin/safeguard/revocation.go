@@ -40,11 +40,10 @@ func Revokes(cmd fsm.Command) bool {
 func (t Trial) takesAccess() bool {
 	provider, now := fsm.SignInProvider.In(t.Before), t.Before.Revision()
 	endsSignIns := t.After.SignInEnded(provider, "", now) && !t.Before.SignInEnded(provider, "", now)
-	removesApplication := len(commandsOf[*fsm.RemoveApplication](t)) > 0
-	isNarrower := len(grant.Widened(t.After, t.Before))+len(grant.DroppedRoles(t.Before, t.After)) > 0
-
-	return endsSignIns || removesApplication || isNarrower || slices.ContainsFunc(t.Before.Users(), t.userLoses) ||
-		slices.ContainsFunc(slices.Concat(t.Before.Grants(), t.After.Grants()), t.grantNarrows)
+	isNarrower := len(grant.Widened(t.After, t.Before))+len(commandsOf[*fsm.RemoveApplication](t)) > 0
+	narrowsGrant := slices.ContainsFunc(slices.Concat(t.Before.Grants(), t.After.Grants()), t.grantNarrows)
+	hitsUser := endsSignIns || len(grant.DroppedRoles(t.Before, t.After)) > 0 || slices.ContainsFunc(t.Before.Users(), t.userLoses)
+	return isNarrower || narrowsGrant || hitsUser
 }
 
 func (t Trial) userLoses(old *fsm.User) bool {

@@ -54,7 +54,7 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 			Trunks:    a.port.Listen(transport.ProtoTrunk), DialTrunk: a.nodes.DialFunc(transport.ProtoTrunk),
 		},
 		Directory: r.projection.Directory, Settings: r.projection.Settings, Keys: r.cookieKeys.Keys, Rules: r.projection,
-		Identify: r.projection.Identify, Homes: r.homes, CaughtUp: r.projection.CaughtUp(),
+		Identify: r.projection.Identify, Homes: r.homes, Starting: r.projection.Starting(),
 		DrainAdmits: func(e peer.EngineID) bool { return r.drain.admits(e) },
 		PassKeys:    r.passKeys.Keys, SignOuts: r.projection.SignOuts,
 		SignOut: func(ctx context.Context, user string, pass uint64) error {

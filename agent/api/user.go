@@ -39,7 +39,7 @@ type UserAccess struct {
 	Meta
 	Name   string   `json:"name"`
 	Local  bool     `json:"local"`  // a local user has this name
-	Groups []string `json:"groups"` // a local user's, or else those that the request has named
+	Groups []string `json:"groups"` // those that the request has named, or else a local user's
 	Role   string   `json:"role,omitempty"`
 	Rule   string   `json:"rule,omitempty"` // the entry of sign_in.roles that gives the role
 

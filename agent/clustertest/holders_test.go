@@ -147,7 +147,7 @@ func TestNamesakeInheritsNothingFromAnApp(t *testing.T) {
 		s.succeeds(agency.PutAppSecret(ctx, "sales", "KEY", "a secret"))
 		grant := api.GrantSpec{Application: "apps", Document: "sales", To: []string{"anyone"}}
 		s.succeeds(s.admin.PutGrant(ctx, "own", grant, api.Widen(api.WidenAllow)))
-		s.succeeds(s.admin.CreateToken(ctx, api.TokenSpec{Name: "both", Role: "author", Documents: []string{"apps/sales/*", "apps/hr/*"}}))
+		s.succeeds(s.admin.CreateToken(ctx, api.TokenSpec{Name: "both", Role: "author", Documents: []string{"apps/sales/a.csv", "apps/hr/*"}}))
 		s.rest()
 
 		all := probes{
@@ -282,6 +282,10 @@ func TestUserAccessShowsWhatAPersonHoldsAndCanOpen(t *testing.T) {
 		expectText(t, "ben's places", places("ben"), "[other:=true wiki:*=true wiki:/board/*=false wiki:/payroll/*=true]")
 		expectText(t, "a stranger's places", places("eve"), "[]")
 
+		c.succeeds(c.admin.CreateUserToken(ctx, api.UserTokenSpec{User: "export", Application: "wiki", Groups: []string{"board"}}))
+		expectText(t, "a program's places", places("export", api.InGroups("board")), "wiki:/board/*=true")
+		expectText(t, "ben's places with other groups", places("ben", api.InGroups("board")), "wiki:/board/*=true")
+
 		ben := must(c.admin.UserAccess(ctx, "ben"))
 		got := fmt.Sprint(ben.Role, ben.Grants, len(ben.Sessions), len(ben.Tokens.API), len(ben.Tokens.User), len(ben.Tokens.Join), ben.Notes)
 		expectText(t, "what ben holds", got, "admin[all pay] 2 3 1 1 []")
@@ -308,6 +312,6 @@ func TestUserAccessShowsWhatAPersonHoldsAndCanOpen(t *testing.T) {
 		}}))
 		set(t, c.Node(1), "sign_in.provider", "corp")
 		expectText(t, "the places of a provider's user", places("eve", api.InGroups("Board")), "wiki:/board/*=true", "!wiki:*")
-		expectText(t, "the notes on that user", must(viewer.UserAccess(ctx, "eve")).Notes, "only the identity provider knows")
+		expectText(t, "the notes on that user", must(viewer.UserAccess(ctx, "eve")).Notes, "what groups give is missing")
 	})
 }

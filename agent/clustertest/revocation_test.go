@@ -17,7 +17,7 @@ import (
 // a provider can be removed only while no one signs in with it.
 const takesNoAccess = `join-token.revoke provider.remove join-token.create token.create user-token.create rule.remove cluster.rename cluster.stage
 	node.set node.state node.remove node.drain node.log node.restart node.restart-agent node.abandon-work engine.set session.move session.close
-	task.put task.put-writing task.remove task.pause task.run task.run-at occurrence.cancel secret.seal secret.forget setting.seal app.secret
+	task.put task.put-writing task.remove task.pause task.run task.run-at occurrence.cancel secret.seal secret.forget app.secret
 	license.apply seat.assign seat.release seat.free-document seat.group seat.stage seat.assign-list ca.replace recovery-key.replace
 	library.put library.put-writer library.put-expiring library.remove library.clean file.publish app.publish catalogue.put catalogue.remove
 	warning.acknowledge warning.silence warning.test receiver.put receiver.remove certificate.put certificate.remove certificate.renew`
@@ -98,6 +98,8 @@ func TestChangesThatTakeAccessAwayNameTheNodesThatAreOutOfContact(t *testing.T) 
 			{"", func() { provider("everybody"); setting("sign_in.provider", "corp") }},
 			{"provider.put", func() { provider("group:staff") }},
 			{"setting.set", func() { setting("door.allow_networks", "10.0.0.0/8") }},
+			{"setting.set", func() { setting("sign_in.life", "1h") }},
+			{"setting.seal", func() { setting("user.jwt_secret", strings.Repeat("a secret", 8)) }},
 			{"", func() { setting("sign_in.roles", "user:ben=viewer") }},
 			{"setting.unset", func() { s.succeeds(c.UnsetSetting(ctx, "sign_in.roles")) }},
 			{"setting.import", func() {

@@ -82,8 +82,8 @@ type Config struct {
 	Settings  func() *Settings        // cheap, called per request; a new pointer after each change
 	Keys      func() []Key            // keys for session cookies: the first encrypts, and all decrypt; empty before the state loads
 
-	// CaughtUp is closed once those functions reflect what has changed while the node was down. It may be nil.
-	CaughtUp <-chan struct{}
+	// Starting ends once those functions reflect what has changed while the node was down. It may be nil.
+	Starting context.Context
 
 	Traces affinity.File // where the owner keeps the traces of its sessions; optional
 

@@ -60,8 +60,8 @@ func (d *Door) handleUser(c *serve.Conn, q *http1.Request) {
 }
 
 func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
-	if !d.startWait.isOver.Load() {
-		d.awaitState(q)
+	if d.cfg.Starting != nil && d.life.starting.Err() == nil && hasCredential(q) {
+		d.awaitState()
 	}
 
 	r := d.readUser(c.Net().(*clientConn), q)

@@ -133,10 +133,7 @@ func (r *request) streamEnd(ends time.Time, now func() time.Time) time.Time {
 
 	// Rounding spares the session's owner a renewal in every second.
 	extended := now().Truncate(noteAgain * time.Second).Add(u.StreamLife)
-	if extended.After(ends) {
-		return extended
-	}
-	return ends
+	return slices.MaxFunc([]time.Time{ends, extended}, time.Time.Compare)
 }
 
 // userValue returns the value of the header or cookie that identifies the user, and how often it occurs.

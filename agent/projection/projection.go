@@ -115,8 +115,8 @@ type Projection struct {
 	awaitBoot uint64
 	current   atomic.Bool     // the directory and settings are up to date
 	opened    chan struct{}   // closed when current is set
-	caughtUp  context.Context // see CaughtUp
-	catchUp   context.CancelFunc
+	starting  context.Context // see Starting
+	endStart  context.CancelFunc
 
 	refreshing  sync.Mutex // guards inputs, pastHistory and engines
 	pastHistory bool       // the state is at least as new as this node's own; it never becomes false again
@@ -154,7 +154,7 @@ func New(c Config) *Projection {
 		engines: c.Engines, level: c.Level, certificate: c.Certificate, shared: c.Shared, passwords: c.Passwords,
 		inventory: c.Inventory, boot: c.Boot, awaitBoot: c.AwaitBoot, opened: make(chan struct{}), tlsPort: c.TLSPort,
 	}
-	p.caughtUp, p.catchUp = context.WithCancel(context.Background())
+	p.starting, p.endStart = context.WithCancel(context.Background())
 	if c.Level != nil {
 		p.startLevel = c.Level.Get()
 	}
@@ -286,12 +286,12 @@ func (p *Projection) refresh(v fsm.View) {
 		close(p.opened)
 	}
 	if self != nil && self.Boot >= p.boot {
-		p.catchUp()
+		p.endStart()
 	}
 }
 
-// CaughtUp is closed once the door has a state that records this start, and so everything that has changed while the node was down.
-func (p *Projection) CaughtUp() <-chan struct{} { return p.caughtUp.Done() }
+// Starting ends once the door has a state that records this start, and so everything that has changed while the node was down.
+func (p *Projection) Starting() context.Context { return p.starting }
 
 // owners maps engine names to their applications. The door looks this up for every request, so each name is matched against the
 // patterns on first use and then cached. This also covers nodes that join later.

@@ -57,13 +57,13 @@ func TestUserSetAddsAndRemovesGroupsAndKeepsTheOthers(t *testing.T) {
 	server.on("PUT /v1/users/ada", ada)
 
 	for flags, want := range map[string]string{
-		"--add-group hr --add-group IT":    `{"groups":["it","staff","hr"]}`,
-		"--remove-group Staff":             `{"groups":["it"]}`,
-		"--remove-group hr":                "is not in the group hr",
-		"--group hr":                       `{"groups":["hr"]}`,
-		"--group hr --add-group it":        "exit 2",
-		"--add-group hr --remove-group HR": "exit 2",
-		"--add-group hr --remove-group it": `{"groups":["staff","hr"]}`,
+		"--add-group hr --add-group HR --add-group IT": `{"groups":["it","staff","hr"]}`,
+		"--remove-group Staff":                         `{"groups":["it"]}`,
+		"--remove-group hr":                            "is not in the group hr",
+		"--group hr":                                   `{"groups":["hr"]}`,
+		"--group hr --add-group it":                    "exit 2",
+		"--add-group hr --remove-group HR":             "exit 2",
+		"--add-group hr --remove-group it":             `{"groups":["staff","hr"]}`,
 	} {
 		expectParts(t, flags, runCommand(t, f, server, append([]string{"user", "set", "ada"}, strings.Fields(flags)...)...), []string{want}, nil)
 	}

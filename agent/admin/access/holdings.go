@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin/licenses"
-	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -25,7 +24,7 @@ type Holdings struct {
 	Rules   []*fsm.Rule // those whose condition has the name
 	Seats   []api.Seat
 	Secrets []*fsm.Secret
-	Tokens  api.HeldTokens // for an app: the limited API tokens that cover it
+	Tokens  api.HeldTokens // for an app: the limited API tokens that cover any part of it
 }
 
 // HoldingsOf lists everything that a user or an app holds. config has the settings and the grants, and may be a draft.
@@ -68,10 +67,13 @@ func tokensOf(v fsm.View, user string, now time.Time) api.HeldTokens {
 }
 
 func tokensOfApp(v fsm.View, app string, now time.Time) (out []api.Token) {
+	parts := []string{api.AppsLibrary + "/" + app + "/*", api.AppDataLibrary + "/" + app + "/*", fsm.AppsEngine + ":" + app}
+	reaches := func(pattern string) bool {
+		return slices.ContainsFunc(parts, func(part string) bool { _, overlaps := grant.Overlap(pattern, part); return overlaps })
+	}
+
 	for _, row := range v.Tokens() {
-		scope, t := (*rest.Scope)(row), tokenOf(v, row, now)
-		covers := row.IsOnlyFor(app) || scope.IncludesApp(app) || scope.IncludesDocument(v, fsm.AppsEngine+":"+app)
-		if len(row.Documents) > 0 && covers && api.Lasts(t.State) {
+		if t := tokenOf(v, row, now); api.Lasts(t.State) && slices.ContainsFunc(t.Documents, reaches) {
 			out = append(out, t)
 		}
 	}

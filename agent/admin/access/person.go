@@ -9,7 +9,6 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/user"
-	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
@@ -61,15 +60,13 @@ func accountOf(l locale.Locale, v fsm.View, p person) api.UserAccess {
 	}
 
 	switch {
-	case signsIn != nil:
+	case signsIn != nil && len(p.groups) == 0:
 		out.Groups = signsIn.Groups
-	case row != nil:
-		out.Notes = []string{l.T("the local user %s cannot sign in, because no provider for local users is in use", p.name)}
-	case onlyLocalUsers(v):
-		out.Notes = []string{l.T("there is no local user %s, so no one can sign in under this name", excerpt.Of(p.name, 64))}
+	case row == nil && onlyLocalUsers(v):
+		out.Notes = []string{l.T("there is no local user %s, so only a token or a proxy can use this name, with groups of its own", p.name)}
 		return out
-	case len(p.groups) == 0:
-		out.Notes = []string{l.T("only the identity provider knows this user's groups, so what groups give is missing unless you name them")}
+	case signsIn == nil && len(p.groups) == 0:
+		out.Notes = []string{l.T("no local user can sign in under this name, so what groups give is missing unless you name them")}
 	}
 
 	role, rule := grant.RoleOf(v, grant.Account{Provider: fsm.SignInProvider.In(v), Name: p.name, In: grant.MemberOf(p.groups), Local: signsIn})
@@ -101,13 +98,15 @@ func placesOf(v fsm.View, p person) []api.UserPlace {
 
 // arriving returns a user as the doors would see them at this site.
 func (s *site) arriving(p person) person {
-	if fsm.UserSource.In(s.v) != fsm.SourceSignIn {
-		return p
-	}
-	if grant.IsDisabled(s.v, p.name) || onlyLocalUsers(s.v) && s.v.User(p.name) == nil {
+	hasToken := slices.ContainsFunc(s.v.UserTokens(), func(t *fsm.UserToken) bool { return t.User == p.name && t.Revoked == 0 })
+	isUnknown := onlyLocalUsers(s.v) && s.v.User(p.name) == nil && !hasToken
+	switch signsIn := fsm.UserSource.In(s.v) == fsm.SourceSignIn; {
+	case signsIn && (isUnknown || grant.IsDisabled(s.v, p.name)):
 		return person{}
+	case signsIn && len(p.groups) == 0:
+		return s.known(p)
 	}
-	return s.known(p)
+	return p
 }
 
 // places returns the patterns whose own grants admit a user, and the paths that are reserved for others.

@@ -26,7 +26,7 @@ func (h *handlers) userRoutes() []rest.Route {
 		rest.ListRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, rest.WithTables(fsm.InSignIns|fsm.InSettings)),
 		rest.ShowRoute(one, fsm.RoleViewer, "Show a local user", showUser, rest.WithTables(fsm.InSignIns|fsm.InSettings|fsm.InGrants)),
 		rest.ReadRoute(one+"/access", fsm.RoleViewer, "Show what a user holds and can open; the tokens require the admin role", h.showUserAccess,
-			rest.WithQuery("groups", "the groups of a user who is not a local one, separated by newlines")),
+			rest.WithQuery("groups", "the groups to check instead of a local user's own, separated by newlines")),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser,
 			"Create, update, disable or enable a local user; a new password signs the user out", h.putUser, rest.WithCondition),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove a local user, with their access and their tokens", removeUser,

@@ -257,6 +257,7 @@ func (c *apiTransport) serve(r *http.Request) *responseRecorder {
 	if mayUseCookie(c.browser) {
 		in.Header["Cookie"] = c.browser.Header["Cookie"]
 	}
+	in.Header["Accept-Language"] = c.browser.Header["Accept-Language"]
 	if r.Method == http.MethodGet {
 		if q := in.URL.Query(); c.confirmed && !q.Has("index") && !q.Has("stale") {
 			q.Set("stale", "")
@@ -264,7 +265,6 @@ func (c *apiTransport) serve(r *http.Request) *responseRecorder {
 		}
 	} else {
 		in.Header.Set("Content-Type", "application/json")
-		in.Header["Accept-Language"] = c.browser.Header["Accept-Language"]
 		if c.key != "" {
 			in.Header.Set("Idempotency-Key", c.key)
 		}

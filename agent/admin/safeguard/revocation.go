@@ -2,6 +2,7 @@ package safeguard
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -32,8 +33,19 @@ func Revokes(cmd fsm.Command) bool {
 		return true
 	case *fsm.IssueToken:
 		return cmd.Replaces != ""
+	case *fsm.SealSetting:
+		return endsCredentials(cmd.Key)
+	case *fsm.SetSetting:
+		return endsCredentials(cmd.Key)
+	case *fsm.UnsetSetting:
+		return endsCredentials(cmd.Key)
 	}
 	return false
+}
+
+// endsCredentials reports whether any change of a setting can make credentials invalid, without narrowing who may get in.
+func endsCredentials(key string) bool {
+	return strings.HasPrefix(key, "user.jwt_") || key == string(fsm.SignInLife) || key == string(fsm.DoorTrustedNetworks)
 }
 
 // takesAccess reports whether someone may lose access through the change.

@@ -76,6 +76,7 @@ func (t Trial) Verdict() (out Verdict) {
 	for _, cmd := range t.Commands {
 		out.Add(t.cautionsOf(cmd)...)
 	}
+	out.TakesAccess = slices.ContainsFunc(t.Commands, Revokes)
 	if t.StandsAlone() {
 		return out
 	}
@@ -92,7 +93,7 @@ func (t Trial) Verdict() (out Verdict) {
 	out.Add(slices.Concat(t.firstGrants(), t.newRoots(), t.unreachableSignIns(), t.publicApps(), t.providerSwitch(), t.unknownSignInHost(),
 		t.staleSignInHost(), t.uselessRules(), missed, t.inheritedAccess(), t.servedLibraries())...)
 	out.Widenings = slices.DeleteFunc(append(grant.Widened(t.Before, t.After), opened...), t.givesRole)
-	out.TakesAccess = t.takesAccess()
+	out.TakesAccess = out.TakesAccess || t.takesAccess()
 	return out
 }
 

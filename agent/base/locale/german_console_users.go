@@ -82,12 +82,10 @@ func germanConsoleUsers() map[string]string {
 			"diese Änderung gilt noch nicht auf Knoten ohne Kontakt; stoppen Sie diese bis zu ihrer Rückkehr, falls Benutzer sie erreichen",
 
 		"the tokens are withheld, because they need the role admin": "die Token werden nicht angezeigt, weil sie die Rolle admin erfordern",
-		"the local user %s cannot sign in, because no provider for local users is in use": "" +
-			"der lokale Benutzer %s kann sich nicht anmelden, weil kein Anbieter für lokale Benutzer verwendet wird",
-		"there is no local user %s, so no one can sign in under this name": "" +
-			"es gibt keinen lokalen Benutzer %s, daher kann sich niemand unter diesem Namen anmelden",
-		"only the identity provider knows this user's groups, so what groups give is missing unless you name them": "" +
-			"nur der Identitätsanbieter kennt die Gruppen dieses Benutzers; was Gruppen erlauben, fehlt, sofern Sie diese nicht angeben",
+		"there is no local user %s, so only a token or a proxy can use this name, with groups of its own": "" +
+			"es gibt keinen lokalen Benutzer %s, daher kann nur ein Token oder ein Proxy diesen Namen verwenden, mit eigenen Gruppen",
+		"no local user can sign in under this name, so what groups give is missing unless you name them": "" +
+			"unter diesem Namen kann sich kein lokaler Benutzer anmelden; was Gruppen erlauben, fehlt daher, sofern Sie diese nicht angeben",
 		"After too many wrong passwords, the account is locked until %s.": "Nach zu vielen falschen Passwörtern ist das Konto bis %s blockiert.",
 
 		"Groups: %s. Role: %s.":            "Gruppen: %s. Rolle: %s.",

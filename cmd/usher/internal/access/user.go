@@ -42,7 +42,7 @@ func userCommand(p *command.Program) *cli.Command {
 			{
 				Name: "show", Usage: "show what a user holds and can open", ArgsUsage: "USER",
 				Description: "USER may also be a name from an identity provider or a proxy. The tokens need the role admin.",
-				Flags:       []cli.Flag{command.RepeatedFlag("group", "NAME", "a group of a user who is not a local one")},
+				Flags:       []cli.Flag{command.RepeatedFlag("group", "NAME", "check with this group, such as a token's, instead of a local user's own")},
 				Action:      p.Action(command.Exactly(1), userShow),
 			},
 			{
@@ -190,7 +190,12 @@ func nextGroups(c *command.Call, current []string) ([]string, error) {
 	for _, group := range grant.Lost(remove, current) {
 		c.Warn("user %s is not in the group %s", c.Arg(0), group)
 	}
-	return append(grant.Lost(current, remove), grant.Lost(add, current)...), nil
+
+	next := grant.Lost(current, remove)
+	for _, group := range grant.Lost(add, []string{""}) {
+		next = append(next, grant.Lost([]string{group}, next)...)
+	}
+	return next, nil
 }
 
 func userPassword(c *command.Call) error {

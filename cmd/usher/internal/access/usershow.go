@@ -80,7 +80,8 @@ func tokenRows(c *command.Call, held *api.HeldTokens) (rows [][]string) {
 		rows = append(rows, []string{t.ID, "API", t.Name + " (" + t.Role + ")", t.State, expiryOf(c, t), t.By})
 	}
 	for _, t := range held.User {
-		rows = append(rows, []string{t.ID, "user", t.User + " in " + t.Application, t.State, c.RelativeTime(t.Expires), t.By})
+		scope := t.User + " in " + t.Application + " (groups: " + cmp.Or(strings.Join(t.Groups, ", "), "none") + ")"
+		rows = append(rows, []string{t.ID, "user", scope, t.State, c.RelativeTime(t.Expires), t.By})
 	}
 	for _, t := range held.Join {
 		rows = append(rows, []string{t.ID, "join", cmp.Or(t.Replace, "new nodes"), t.State, c.RelativeTime(t.Expires), t.By})

@@ -141,6 +141,9 @@ type SeatSpec struct {
 	Document string `json:"document,omitempty"`
 }
 
+// MaxSeatList limits a file with the names for SeatHolders, in bytes. The request may be twice as large.
+const MaxSeatList = 4 << 20
+
 // SeatHolders is the body of POST /v1/seats/list. It is like a SeatSpec for each of the users.
 type SeatHolders struct {
 	Users    []string `json:"users"`

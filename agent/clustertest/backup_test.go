@@ -215,3 +215,39 @@ func TestLostFileDoesNotStopTheBackupOfOthers(t *testing.T) {
 		expect(11*time.Minute, false, "[changed=new lost=found other=other] []")
 	})
 }
+
+func TestNodeThatHasNotReplayedItsLogWritesNoSnapshot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3, func(n *Node) { n.Config.SnapshotDir = t.TempDir() })
+		set(t, c.Node(1), "snapshot.interval", "1m")
+		time.Sleep(3 * time.Minute)
+		for _, n := range c.Up() {
+			n.Stop()
+		}
+
+		n := c.Node(2)
+		n.Start()
+		time.Sleep(10 * time.Second)
+		var file strings.Builder
+		p, _ := errors.AsType[*api.Problem](n.API().Snapshot(t.Context(), &file, api.Stale()))
+		if p == nil || file.Len() > 0 {
+			t.Fatalf("the node has written a snapshot of %d bytes", file.Len())
+		}
+		expectText(t, "the refusal", p.Detail+p.Next, "only a part of the state", ".usher-snapshot")
+	})
+}
+
+func TestNamesThatNoHostOrDocumentCanHaveAreRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		client, ctx := New(t, 1).Node(1).API(), t.Context()
+
+		_, err := client.UpdateNode(ctx, "n1", api.NodeUpdate{PublicName: new("bi example/")})
+		expectText(t, "a public name with a space", err, "not a host name")
+		_, err = client.AssignSeat(ctx, api.SeatSpec{User: "ada", Document: "a\x1b[2J"})
+		expectText(t, "a seat for an escape", err, "control character")
+		_, err = client.AssignSeats(ctx, api.SeatHolders{Users: slices.Repeat([]string{strings.Repeat("a", 40)}, 36_000), Document: "a\nb"})
+		expectText(t, "a long list for a line break", err, "control character")
+	})
+}

@@ -79,7 +79,7 @@ func TestHelpAndUsageErrorsPrintTheExpectedText(t *testing.T) {
 		"", "help", "--help", "help node drain", "node drain --help", "node --help", "setting set -h", "demo --help", "agent --help",
 		"leader", "info", "monitor", "force-leave", "-v",
 		"maint", "ui", "keygen", "agent -retry-join x", "agent -bootstrap-expect 3", "agent -ui",
-		"app add wiki", "backup", "deploy", "logs", "certificate", "list", "token rm a", "task add x --program /bin/true --every 1h",
+		"app add wiki", "alert", "group", "backup", "deploy", "logs", "certificate", "list", "token rm a", "task add x --program /bin/true --every 1h",
 		"stauts", "taks", "node lst", "node", "node frobnicate", "status extra", "node show", "task add", "setting set log.level", "join",
 		"status --adress x", "node drain n --dead-line 3s", "status --qqqqqqqqqq", "--name x init",
 		"status --output xml", "status --output",

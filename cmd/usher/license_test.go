@@ -172,6 +172,8 @@ func licenseErrors() []errorCase {
 		{"seat-group-unknown", []string{"license", "release", "--group", "other"}, func(a *fakeAPI) {
 			a.on("DELETE /v1/seats/groups/other", refused(404, "not_found", `no seats come by the group "other"`, ""))
 		}},
+		{"seat-release-empty-document", []string{"license", "release", "ada", "--document", ""}, func(*fakeAPI) {}},
+		{"seat-assign-empty-document", []string{"license", "assign", "ada", "--document", ""}, func(*fakeAPI) {}},
 		{"seat-release-nobody", []string{"license", "release", "--document", "sales"}, func(*fakeAPI) {}},
 		{"seat-deleted-of-a-user", []string{"license", "release", "ada", "--document", "sales", "--deleted"}, func(*fakeAPI) {}},
 		{"csv-of-nothing", []string{"node", "list", "--output", "csv"}, func(*fakeAPI) {}},

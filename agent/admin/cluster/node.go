@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -210,6 +212,9 @@ func (h *handlers) updateNode(c *rest.Call, in api.NodeUpdate) (api.Node, error)
 	}
 	if in == (api.NodeUpdate{}) {
 		return api.Node{}, rest.Invalid("there is nothing to change", "specify weight, priority, tags or public_name")
+	}
+	if name := in.PublicName; name != nil && *name != "" && !config.ValidHost(*name) {
+		return api.Node{}, rest.Invalid(fmt.Sprintf("%.64q is not a host name or an IP address", *name), "omit any scheme, port and path")
 	}
 	return h.changeNode(c, n.ID, &fsm.UpdateNode{
 		ID: n.ID, If: c.Condition.Match, Weight: in.Weight, Priority: in.Priority, Tags: in.Tags, PublicName: in.PublicName,

@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -20,7 +21,7 @@ import (
 func (h *handlers) snapshotRoutes() []rest.Route {
 	return []rest.Route{
 		rest.RawRoute(http.MethodGet, "/v1/snapshot", fsm.RoleAdmin,
-			"Download the whole state with its secrets, encrypted to the recovery key", serveSnapshot,
+			"Download the whole state with its secrets, encrypted to the recovery key", h.serveSnapshot,
 			rest.WithQuery("stale", "use this node's local state, even if it may be out of date")),
 		rest.ReadRoute("/v1/snapshots", fsm.RoleViewer, "List the snapshots that nodes have saved automatically, newest first",
 			h.listSnapshots, rest.WithFallback, fanout.WithSoon,
@@ -47,21 +48,35 @@ const snapshotType = "application/vnd.usher.snapshot"
 
 // serveSnapshot streams the state. Its length is not known in advance; the file's checksum shows
 // whether it is complete.
-func serveSnapshot(c *rest.Call) {
+func (h *handlers) serveSnapshot(c *rest.Call) {
 	if _, err := c.Read(); err != nil {
 		c.Fail(err)
 		return
 	}
 	c.SetHeaders(snapshotType)
 	out := &rest.StreamWriter{C: c}
-	if err := c.Backend().Snapshot(out, !c.Stale); err != nil {
-		if !out.Started {
-			c.Fail(err)
-			return
-		}
+	err := c.Backend().Snapshot(out, !c.Stale)
+	switch {
+	case err == nil:
+	case errors.Is(err, snapshot.ErrNotReplayed):
+		c.Fail(h.notReplayed())
+	case !out.Started:
+		c.Fail(err)
+	default:
 		c.Log().Warn().Err(err).Msg("a snapshot was not sent completely")
 		panic(http.ErrAbortHandler) // The status 200 has been sent, so only aborting shows the client that the snapshot is incomplete.
 	}
+}
+
+// notReplayed returns the problem for snapshot.ErrNotReplayed, which names this node's last automatic snapshot.
+func (h *handlers) notReplayed() *api.Problem {
+	next := "start a majority of the voters, or ask a node that has kept running"
+	saved, _ := h.SavedSnapshots() // An error costs only the hint.
+	if len(saved) > 0 {
+		last := slices.MaxFunc(saved, func(a, b api.SavedSnapshot) int { return a.At.Compare(b.At) })
+		next += "; this node's last automatic snapshot is " + last.Name + ", in its snapshot_dir"
+	}
+	return rest.NewProblem(http.StatusConflict, api.CodeConflict, snapshot.ErrNotReplayed.Error(), next)
 }
 
 // listSnapshots collects the lists of saved snapshots from all nodes that store the Raft log.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
@@ -188,6 +189,10 @@ func assignSeat(c *rest.Call, in api.SeatSpec) (api.Seat, error) {
 	if err != nil {
 		return api.Seat{}, err
 	}
+	if err := checkDocument(in.Document); err != nil {
+		return api.Seat{}, err
+	}
+
 	kind, user, document := seatKind(in.Document), rest.CanonicalUser(v, in.User), rest.DocumentKey(v, in.Document)
 	if _, err := c.Propose(&fsm.AssignSeat{Kind: kind, User: user, Document: document}); err != nil {
 		return api.Seat{}, err
@@ -198,6 +203,9 @@ func assignSeat(c *rest.Call, in api.SeatSpec) (api.Seat, error) {
 func assignSeats(c *rest.Call, in api.SeatHolders) (out api.AssignedSeats, _ error) {
 	v, err := c.Read()
 	if err != nil {
+		return out, err
+	}
+	if err := checkDocument(in.Document); err != nil {
 		return out, err
 	}
 
@@ -220,6 +228,14 @@ func assignSeats(c *rest.Call, in api.SeatHolders) (out api.AssignedSeats, _ err
 
 	stages, commit := fsm.NewSeatList(kind, document, users)
 	return out, c.ProposeStaged(v, stages, commit)
+}
+
+// checkDocument refuses a name that no document can have.
+func checkDocument(name string) error {
+	if strings.ContainsFunc(name, unicode.IsControl) {
+		return rest.Invalid(fmt.Sprintf("the document %.64q has a control character", name), "usher document list shows the names")
+	}
+	return nil
 }
 
 // seatKind returns SeatDocument if a document is given, and SeatNamed otherwise.

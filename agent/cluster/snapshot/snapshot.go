@@ -43,6 +43,9 @@ type Source struct {
 	Version string // usher's version
 }
 
+// ErrNotReplayed means that the node has not replayed its log since it started, which takes a quorum. Its state may be almost empty.
+var ErrNotReplayed = errors.New("this node has had no quorum since it started, so it knows only a part of the state")
+
 // Write writes this node's current state and the data keys, encrypted to the recovery key. confirmed records whether a quorum has
 // confirmed that the state is current.
 func (s Source) Write(w io.Writer, confirmed bool) error {
@@ -53,6 +56,10 @@ func (s Source) Write(w io.Writer, confirmed bool) error {
 // write is like Write, and returns the state that it wrote.
 func (s Source) write(w io.Writer, confirmed bool) (fsm.View, error) {
 	fail := func(err error) (fsm.View, error) { return fsm.View{}, fmt.Errorf("write snapshot: %w", err) }
+	if s.Node.View().Cached() {
+		return fail(ErrNotReplayed)
+	}
+
 	state, err := s.FSM.Snapshot()
 	if err != nil {
 		return fail(err)

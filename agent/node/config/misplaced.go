@@ -8,12 +8,17 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Three places hold configuration: a node's file, the cluster's settings, and the cluster file. Their names look alike, so an error
-// for an unknown name first checks whether it belongs to one of the other two.
+// Four places hold configuration: a node's file, its file for apps, the cluster's settings, and the cluster file. Their names look alike,
+// so an error for an unknown name first checks whether it belongs to one of the others.
 
 // clusterFileSections lists the top-level keys of a cluster file.
 var clusterFileSections = []string{
 	"providers", "libraries", "settings", "applications", "users", "grants", "rules", "secrets", "tasks", "catalogue", "receivers", "nodes",
+}
+
+// appsFileKeys lists the top-level keys of usher-apps.yaml, except data, which is more likely meant to be data_dir.
+var appsFileKeys = []string{
+	"kinds", "environments", "defaults", "prefix", "isolate", "ports", "closed_ports", "access", "ceilings", "build", "packages",
 }
 
 // IsKey reports whether name is a key or a section of a node's file.
@@ -50,6 +55,9 @@ func SettingAdvice(name string) string {
 func explainUnknown(key string) (what, next string) {
 	if slices.Contains(clusterFileSections, key) {
 		return "this section belongs in a cluster file", "check such a file with usher cluster apply --dry-run FILE"
+	}
+	if slices.Contains(appsFileKeys, key) {
+		return "this belongs in usher-apps.yaml, not in a node's file", "usher engine --apps checks that file when it starts"
 	}
 	if advice := SettingAdvice(key); advice != "" {
 		return "this belongs to the cluster's settings, not in a node's file", advice

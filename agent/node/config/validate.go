@@ -92,7 +92,7 @@ func (v *validator) door(d Door) {
 	if d.DNS != "" {
 		v.listen("door.dns", d.DNS)
 	}
-	if d.PublicName != "" && !validHost(d.PublicName) {
+	if d.PublicName != "" && !ValidHost(d.PublicName) {
 		v.add("door.public_name", "give a host name or an address, without scheme and path", "%q is not a valid host name",
 			truncate(d.PublicName))
 	}
@@ -150,7 +150,7 @@ func (v *validator) api(a API) {
 			"%s can be reached from other machines, and tokens must not be sent unencrypted", a.Listen)
 	}
 	for _, n := range a.Names {
-		if !validHost(n) {
+		if !ValidHost(n) {
 			v.add("api.names", "give a host name or an address, without port", "%q is not a valid host name", truncate(n))
 		}
 	}
@@ -311,8 +311,8 @@ func validIP(s string) bool {
 	return err == nil
 }
 
-// validHost accepts an IP address or a host name (RFC 1123), in upper or lower case.
-func validHost(s string) bool {
+// ValidHost accepts an IP address or a host name (RFC 1123), in upper or lower case.
+func ValidHost(s string) bool {
 	if validIP(s) {
 		return true
 	}
@@ -329,14 +329,14 @@ func validHost(s string) bool {
 
 // validContact accepts host, host:port and [v6]:port.
 func validContact(s string) bool {
-	if validHost(s) {
+	if ValidHost(s) {
 		return true
 	}
 	if strings.HasSuffix(s, "]") && strings.Contains(s, ":") { // an IPv6 address in brackets, without a port
 		s += ":" + DefaultClusterPort
 	}
 	host, port, err := net.SplitHostPort(s)
-	if err != nil || !validHost(host) {
+	if err != nil || !ValidHost(host) {
 		return false
 	}
 	n, err := strconv.ParseUint(port, 10, 16)

@@ -297,15 +297,13 @@ func (p *Program) UntilSignal(parent context.Context) (context.Context, context.
 // Lister is a client method that lists a collection.
 type Lister[T any] func(context.Context, ...api.Option) (api.List[T], error)
 
-// ListAll fetches all pages of a collection. Items is never nil, so that an empty collection is [] in JSON.
+// ListAll fetches all pages of a collection, each within --timeout. Items is never nil, so that an empty collection is [] in JSON.
 func ListAll[T any](c *Call, list Lister[T]) (api.List[T], error) {
-	return Request(c, func(ctx context.Context) (api.List[T], error) {
-		l, err := api.All(ctx, list)
-		if l.Items == nil {
-			l.Items = []T{}
-		}
-		return l, err
-	})
+	l, err := api.All(c.Ctx, func(_ context.Context, opts ...api.Option) (api.List[T], error) { return Invoke(c, list, opts...) })
+	if l.Items == nil {
+		l.Items = []T{}
+	}
+	return l, err
 }
 
 // WithFilter turns a list method with a filter into a lister.

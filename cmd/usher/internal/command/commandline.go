@@ -288,8 +288,11 @@ const maxSuggestions = 3
 
 // equivalents maps the commands of Consul, Serf and similar tools to those that do the same.
 var equivalents = map[string]string{
+	"alert":       "usher warning",
+	"alerts":      "usher warning",
 	"backup":      "usher snapshot save",
 	"force-leave": "usher node remove",
+	"group":       "usher user set USER --add-group GROUP (a group exists as soon as a user is in it)",
 	"info":        "usher status",
 	"keygen":      "usher join-token create",
 	"leader":      "usher central show",
@@ -305,7 +308,7 @@ func meantCommands(word string, path, commands []*cli.Command) (meant []string) 
 		meant = append(meant, equivalent)
 	}
 	if FullName(path) == "usher app" && (word == "add" || word == "set") { // app is not short for application
-		meant = append(meant, "usher application "+word, "usher app deploy")
+		meant = append(meant, "usher application "+word+" (for a server that you run)", "usher app deploy (for code that usher runs)")
 	}
 	if findCommand(commands, "revoke") != nil && (word == "remove" || synonyms[word] == "remove") {
 		meant = append(meant, FullName(path)+" revoke")

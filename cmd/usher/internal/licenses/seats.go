@@ -134,6 +134,11 @@ func seatCSV(c *command.Call, seats []api.Seat) error {
 
 // groupArg returns the value of --group, or "" if it is not set. It rejects --group together with a user or a document.
 func groupArg(c *command.Call) (string, error) {
+	// A script's unset variable must not turn a change of document seats into one of named seats.
+	if c.CLI.IsSet("document") && strings.TrimSpace(c.CLI.String("document")) == "" {
+		return "", command.Usage("name the document, or omit the flag for a named seat", "--document is empty")
+	}
+
 	group := c.CLI.String("group")
 	if c.CLI.IsSet("group") &&
 		(strings.TrimSpace(group) == "" || c.Arg(0) != "" || c.CLI.String("document") != "" || c.CLI.Bool("deleted")) {

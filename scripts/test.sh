@@ -263,7 +263,7 @@ step_clients() {
 
 step_providers() {
   with 'node npm curl' ./scripts/e2e/oidc/run.sh
-  with 'linux root namespaces apt-get ip curl' ./scripts/e2e/samba/run.sh
+  with 'linux root namespaces apt-get ip curl kinit' ./scripts/e2e/samba/run.sh
 }
 
 step_packages() {

@@ -107,6 +107,10 @@ func TestServedFileFollowsItsVersionsAndGrants(t *testing.T) {
 		want("granted", b.Get("/Guide/"), http.StatusOK, "text of")
 		want("not granted", b.Get("/a%20b.txt"), http.StatusForbidden, "")
 
+		time.Sleep(2 * time.Minute) // Some checks of engines warn only if they fail twice.
+		if got := c.Node(1).statusWarnings(); strings.Contains(got, "engine") {
+			t.Errorf("the status warns: %s", got)
+		}
 		if c.Node(1).Agent.View().TakesSeats("wiki") {
 			t.Error("the files take seats")
 		}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math"
 	"time"
+
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Driver is one way to read an engine's load and to reload its documents.
@@ -113,7 +115,8 @@ func (e *Engine) refreshReport(ctx context.Context, timeout time.Duration) error
 	e.mu.Lock()
 	l := e.load
 	e.mu.Unlock()
-	if l.settings.Driver == DriverProcess || e.now().Before(l.nextCallAt) {
+	hasNoCall := l.settings.Driver == DriverProcess || e.cfg.URL.Scheme == fsm.LibraryScheme
+	if hasNoCall || e.now().Before(l.nextCallAt) {
 		return nil
 	}
 	got := e.read(ctx, l.driver, timeout)

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/base/hint"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -62,6 +63,9 @@ var probeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions}
 
 // Command returns a shell command that repeats the probe against the engine at url, for troubleshooting.
 func (p Probe) Command(url string) string {
+	if NamesLibrary(url) {
+		return "usher library status " + strings.TrimPrefix(ServerOf(url), fsm.LibraryScheme+":")
+	}
 	if p.Kind == ProbeTCP {
 		scheme, addr, _ := strings.Cut(url, "://")
 		if scheme == "https" || scheme == schemeH2 { // With TLS the probe includes the handshake, so the command must make one too.

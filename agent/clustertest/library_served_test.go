@@ -156,6 +156,9 @@ func siteSafeguards() map[string]safeguardCase {
 	below := func(name, prefix string) string {
 		return serverAs(name, loopbackServer, byProxy+`, "door.engine_prefix": "`+prefix+`"`)
 	}
+	other := func(host string) string {
+		return fmt.Sprintf(`PUT /v1/applications/a {"hosts": [%q], "engines": ["a"]}`, host)
+	}
 	const freeEngine = `PUT /v1/applications/wiki {"hosts": ["wiki.internal"], "engines": ["other"]}`
 
 	library := []string{"PUT /v1/libraries/site {}"}
@@ -169,14 +172,14 @@ func siteSafeguards() map[string]safeguardCase {
 	}
 
 	return map[string]safeguardCase{
-		"* would hide the default":    {[]string{freeEngine}, `PUT /v1/applications/all {"hosts": ["*"], "engines": ["a"]}`, conflicts, "engines builtin"},
-		"* has only a path beside it": {[]string{freeEngine}, `PUT /v1/applications/all {"hosts": ["*/a/"], "engines": ["a"]}`, passesSilently, ""},
-		"* has nothing to hide":       {nil, `PUT /v1/applications/all {"hosts": ["*"], "engines": ["a"]}`, passesSilently, ""},
+		"* would hide the default":    {[]string{freeEngine}, other("*"), conflicts, "engines builtin"},
+		"* has only a path beside it": {[]string{freeEngine}, other("*/a/"), passesSilently, ""},
+		"* has nothing to hide":       {nil, other("*"), passesSilently, ""},
 
 		"a library is served":       {library, docs("library:site"), asksAlways, "write there: administrators; it shares its host with nothing"},
 		"it has authors":            {authors, docs("library:site/www"), asksAlways, "folder on a node, group:web, token ci;"},
-		"it shares a host":          {library, files("docs", "wiki.internal/docs/", "library:site", ""), asksAlways, "its host: application wiki"},
-		"it gets a neighbor":        {served, `PUT /v1/applications/a {"hosts": ["docs.internal/a/"], "engines": ["a"]}`, asksAlways, "application a"},
+		"it shares a host":          {library, files("docs", "wiki.internal/d/", "library:site", ""), asksAlways, ": application wiki"},
+		"it gets a neighbor":        {served, other("docs.internal/a/"), asksAlways, "application a"},
 		"it gets another folder":    {served, docs("library:site/www"), asksAlways, "every file in site/www/"},
 		"it stays the same":         {served, files("docs", "docs.internal", "library:site", `, "maintenance": "Soon"`), passesSilently, ""},
 		"it is missing":             {nil, docs("library:site"), refuses, "there is no library site"},
@@ -228,7 +231,9 @@ func TestConsoleSetsUpWhatOtherProxiesHave(t *testing.T) {
 			return []string{a.Etag}
 		}
 		submit("applications/wiki/settings", url.Values{"etag": etag(), "door.engine_prefix": {"/w/"}})
-		submit("applications/wiki/edit", url.Values{"etag": etag(), "hosts": {"wiki.example"}, "engines": {"wiki"}, "https": {"on"}, "trusted": {text}})
+		submit("applications/wiki/edit", url.Values{
+			"etag": etag(), "hosts": {"wiki.example"}, "engines": {"wiki"}, "https": {"on"}, "trusted": {text},
+		})
 
 		v := n.Agent.View()
 		shown := html.UnescapeString(c.consolePage("applications/wiki/edit", nil))

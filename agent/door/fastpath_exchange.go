@@ -334,7 +334,8 @@ func (x *fastPath) appendResponseHead(dst []byte, resp *http1.Response) []byte {
 	dst, _ = http1.AppendStatusLine(dst, resp.Status, http.StatusText(resp.Status)) // the parser has validated the status
 	f := &resp.Fields
 	edits := x.r.set.Application.Answer // the configured header changes, which both the owner and the entry door apply
-	private, rewrites := x.keepsPrivate(), x.r.set.Rewrite != nil || x.r.translatesPaths()
+	private, translates := x.keepsPrivate(), x.r.translatesPaths()
+	rewrites := x.r.set.Rewrite != nil || translates
 	x.caching = nil
 	for i := range f.Len() {
 		if f.HopByHop(i) {
@@ -371,7 +372,7 @@ func (x *fastPath) appendResponseHead(dst []byte, resp *http1.Response) []byte {
 			len(edits) > 0 && changes(edits, name) || private && isForCaches(name) {
 			continue
 		}
-		if rewrites && (namesAddress(name) || len(name) == len("link") && isLink(name)) {
+		if rewrites && (namesAddress(name) || translates && isLink(name)) {
 			if out, ok := x.appendRewritten(dst, name, f.Value(i), f.Find("set-cookie", 0) >= 0); ok {
 				dst = out
 				continue

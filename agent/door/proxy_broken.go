@@ -21,7 +21,9 @@ func isUnavailable(status int) bool {
 // leaveIfBroken is called when an engine has failed a request. If the session should move, it drops it and returns the refusal that makes
 // the user's door move it. Otherwise it returns nil. own is the lease of the request, or nil if that has ended. took is the time since the
 // request was sent.
-func (d *Door) leaveIfBroken(c session.Claim, q *upstream.Request, set *Settings, own *session.Lease, took time.Duration) *session.Failure {
+func (d *Door) leaveIfBroken(
+	c session.Claim, q *upstream.Request, set *Settings, own *session.Lease, took time.Duration,
+) *session.Failure {
 	// A request that may have broken this engine would break the next one too.
 	e := d.owner.Engines()[c.Engine]
 	if e == nil || !e.WasBroken(took) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A server may have an application below a path that users do not see. The owner adds that prefix when it writes the request to the engine,
+// A server may have an application below a path that users do not see. The owner adds that prefix as it writes the engine's request,
 // so grants, documents, logs and other doors only ever see the user's path. The user's door refuses the paths that could leave the prefix,
 // and removes it from responses.
 

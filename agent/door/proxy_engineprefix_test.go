@@ -98,7 +98,8 @@ func TestEnginePrefixIsRemovedOnlyFromOwnPathsBelowIt(t *testing.T) {
 		{"/wiki", "Set-Cookie", "a=b; Path=/", "a=b; Path=/wiki/"},
 		{"/v1", "Location", "/v1/app/a", "/v1/a"},
 	} {
-		r := &request{Request: &http1.Request{}, set: &Settings{EnginePrefix: "/v1/app"}, client: client{host: []byte("bi.example"), secure: true}}
+		r := &request{Request: &http1.Request{}, set: &Settings{EnginePrefix: "/v1/app"}}
+		r.client = client{host: []byte("bi.example"), secure: true}
 		if c.stripped != "" {
 			r.prefix = []byte(c.stripped)
 		}

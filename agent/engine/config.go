@@ -310,7 +310,8 @@ const AppsPort = 3900
 // IsLoopback reports whether a URL names whichever machine uses it.
 func IsLoopback(u *url.URL) bool {
 	addr, err := netip.ParseAddr(u.Hostname())
-	return err == nil && addr.IsLoopback() || strings.EqualFold(u.Hostname(), "localhost") || u.Scheme == fsm.LibraryScheme
+	isOwnHost := err == nil && addr.IsLoopback() || strings.EqualFold(u.Hostname(), "localhost")
+	return isOwnHost || u.Scheme == fsm.LibraryScheme
 }
 
 // ParseURL validates an engine's URL, and returns it with a port and without a path.

@@ -63,7 +63,8 @@ func validateLibraryEngine(v fsm.View, a *fsm.Application, text string) error {
 }
 
 func needsLevel(what string, level uint32) error {
-	return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("%s needs feature level %d: upgrade usher on every node first", what, level)}
+	message := fmt.Sprintf("%s needs feature level %d: upgrade usher on every node first", what, level)
+	return &fsm.Error{Code: fsm.CodeInvalid, Message: message}
 }
 
 // checkEnginePrefixSetting checks the syntax of door.engine_prefix. It ignores other keys.

@@ -308,7 +308,8 @@ const notSafeguards = passOn + "sessions.WarnOfDefault access.grantAdd access.ad
 	"command.Confirm command.Warn command.Run output.Warnings apps.follow cluster.printWarnings cluster.warningTest cluster.watchMembers " +
 	"licenses.printNotes licenses.printUnknown licenses.licenseSign " +
 	// These only check the syntax of a field.
-	"console.silence console.applyTrusted console.putApplicationSettings console.applicationSpec console.headers console.parseLifetime console.rotate " +
+	"console.applyTrusted " +
+	"console.silence console.putApplicationSettings console.applicationSpec console.headers console.parseLifetime console.rotate " +
 	"console.clean console.number console.drain console.repeatedValues console.taskSpec console.pauseAll console.readUploads " +
 	"console.publishUploads console.serveChange"
 

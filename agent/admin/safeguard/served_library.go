@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Whoever can write a library that an application serves can publish its files to users, and run scripts as every application on its host.
+// The writers of a served library publish to its users, and their scripts run in the same origin as everything else on its host.
 
 // Library returns a library as the change leaves it, or nil. The preview of a single command lacks the libraries that it does not concern.
 func (t Trial) Library(name string) *fsm.Library {
@@ -87,7 +87,8 @@ func (t Trial) writersOf(l *fsm.Library, folder string) []string {
 	}
 	for _, k := range t.Before.Tokens() {
 		isValid := k.Revoked == 0 && (k.Expires == 0 || t.Now.Before(k.Expires.Time()))
-		if isValid && k.Role == fsm.RoleAuthor && (!k.Scoped() || slices.ContainsFunc(k.Documents, reaches)) {
+		isInScope := !k.Scoped() || slices.ContainsFunc(k.Documents, reaches)
+		if isValid && isInScope && k.Role == fsm.RoleAuthor {
 			out = append(out, t.T("token %s", k.Name))
 		}
 	}
@@ -135,7 +136,8 @@ func shareHost(a, b *fsm.Application) bool {
 			one, _, hasPath := strings.Cut(x, "/")
 			other, _, otherHasPath := strings.Cut(y, "/")
 			areNames := one != fsm.AnyHost && other != fsm.AnyHost
-			if (hasPath || otherHasPath) && (one == other || areNames && glob.Overlap(one, other)) {
+			overlap := one == other || areNames && glob.Overlap(one, other)
+			if overlap && (hasPath || otherHasPath) {
 				return true
 			}
 		}

@@ -339,7 +339,8 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		onlyBusy := reason == RefusedUnhealthy && e.Busy()
 		drainingHome := reason == RefusedDraining && c.AtHome
 		wasQueued := reason == RefusedUnhealthy && c.WasClosed
-		if reason != "" && !onlyBusy && !drainingHome && !wasQueued {
+		isWaived := onlyBusy || drainingHome || wasQueued
+		if reason != "" && !isWaived {
 			return nil, Refuse(reason)
 		}
 		// A full engine still takes a monitor that needs no seat, and a returning user, whose work it holds anyway.

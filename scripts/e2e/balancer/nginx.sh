@@ -111,7 +111,8 @@ compare_basic() {
 compare_self_signed() {
   local name
   for name in own other; do
-    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout "$work/n3/root/$name.key" -out "$work/n3/root/$name.pem" 2>/dev/null
+    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost \
+      -keyout "$work/n3/root/$name.key" -out "$work/n3/root/$name.pem" 2>/dev/null
     cp "$work/n3/root/$name.pem" "$work/n1/root"
   done
   start_mirror 8102 '--certfile /root/own.pem --keyfile /root/own.key'

@@ -28,7 +28,7 @@ proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors
 address       all  the DNS server behind Unbound, and a floating address with keepalived
 edge          all  two edges in a DMZ, with a firewall, uploads, outages, sign-in, and killed doors and edges
 applications  all  Jupyter, Shiny and Streamlit behind the doors
-frameworks    all  each kind of app in Chromium, its jobs during deployments and drains, and builds with uv and renv
+frameworks    all  each kind of app in Chromium, its saves and jobs through deployments and drains, and builds with uv and renv
 qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js; reloads that pass QVD files
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
 providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
@@ -157,13 +157,13 @@ step_smoke() {
   USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPrinted|TestDevAgentsJoinReplaceEachOtherAndCleanUp' ./cmd/usher
 }
 
-# This test of scripts/e2e needs the programs that only the step frameworks provides.
-jobs_test=TestEveryJobFinishesAndEveryClientGetsTheNewVersion
+# These tests of scripts/e2e need the programs that only the step frameworks provides.
+framework_tests='TestEveryJobFinishesAndEveryClientGetsTheNewVersion|TestEverySaveLastsOrFailsVisibly'
 
 step_tests() {
   local own_steps='/(scripts/e2e/monitoring|agent/engine/apps)$'
   # shellcheck disable=SC2046 # import paths contain no spaces
-  USHER_TESTS=slow,e2e gotest -skip "$jobs_test" $(go list ./... | grep -vE "$own_steps")
+  USHER_TESTS=slow,e2e gotest -skip "$framework_tests" $(go list ./... | grep -vE "$own_steps")
   GOFLAGS="$GOFLAGS -tags=lab" gotest ./cmd/usher
 }
 
@@ -175,7 +175,7 @@ step_frameworks() {
   add_conda "$name" --file "$pins"
   # The tests run python3 and Rscript, so the system's must not come first.
   PATH=$cache/$name/bin:$PATH USHER_TESTS=slow,e2e gotest ./agent/engine/apps
-  PATH=$cache/$name/bin:$PATH USHER_TESTS=e2e gotest -run "$jobs_test" ./scripts/e2e
+  PATH=$cache/$name/bin:$PATH USHER_TESTS=e2e gotest -run "$framework_tests" ./scripts/e2e
 }
 
 step_simulations() {

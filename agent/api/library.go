@@ -414,9 +414,25 @@ func (c *Client) Upload(ctx context.Context, library string, body io.Reader, siz
 	return out, c.decode(resp, &out)
 }
 
+// HeaderRestore, with any value, says that a change brings files back. An app that it creates is then not made read-only like a new one.
+const HeaderRestore = "X-Usher-Restore"
+
+type restoreKey struct{}
+
+// Restoring returns a context with which ChangeFiles sends HeaderRestore.
+func Restoring(ctx context.Context) context.Context {
+	return context.WithValue(ctx, restoreKey{}, true)
+}
+
 // ChangeFiles applies changes atomically. It reports progress to the callback, which may be nil.
 func (c *Client) ChangeFiles(ctx context.Context, library string, changes []FileChange, tell func(FileProgress)) (Published, error) {
-	return c.publish(ctx, "/v1/libraries/"+segment(library)+"/changes?"+url.Values{"progress": {""}}.Encode(), FileChanges{changes}, tell)
+	var opts []Option
+	if ctx.Value(restoreKey{}) != nil {
+		opts = append(opts, func(q *query) { q.header.Set(HeaderRestore, "true") })
+	}
+
+	path := "/v1/libraries/" + segment(library) + "/changes?" + url.Values{"progress": {""}}.Encode()
+	return c.publish(ctx, path, FileChanges{changes}, tell, opts...)
 }
 
 // publish posts a request whose response is a stream of PublishLine.

@@ -33,6 +33,9 @@ type savingEngine struct {
 	failure string // the error of its last start
 
 	written []string // the folders in which the app has saved files beside its code
+
+	needsData bool   // see engine.Trial
+	refused   string // see engine.ListedDocument
 }
 
 func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -42,13 +45,14 @@ func (e *savingEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch file := filepath.Join(e.data, "sales", "list"); strings.TrimPrefix(r.URL.Path, engine.DefaultPrefix) {
 	case "load":
 		json.NewEncoder(w).Encode(engine.Report{
-			Version: 1, ListTag: "1" + e.failure,
+			Version: 1, ListTag: "1" + e.failure + e.refused,
 			Apps: &engine.AppsReport{Folder: "/apps", DataFolder: e.data, Retiring: e.retiring, ConfinesSecrets: true},
 		})
 	case "documents":
-		json.NewEncoder(w).Encode(engine.DocumentList{Documents: []engine.ListedDocument{{Key: "sales", Discards: true, Error: e.failure}}})
+		d := engine.ListedDocument{Key: "sales", Discards: true, Error: e.failure + e.refused, Refused: e.refused}
+		json.NewEncoder(w).Encode(engine.DocumentList{Documents: []engine.ListedDocument{d}})
 	case "trial":
-		json.NewEncoder(w).Encode(engine.Trial{State: engine.TrialScanned, Written: e.written})
+		json.NewEncoder(w).Encode(engine.Trial{State: engine.TrialScanned, Written: e.written, NeedsData: e.needsData})
 	case "/doc/sales":
 		if e.failure = ""; e.unfit {
 			e.failure = "failed"
@@ -252,6 +256,48 @@ func TestDeploymentSaysWhatHappensToFilesThatAnAppHasSaved(t *testing.T) {
 				t.Errorf("deploying %s: %v with the cautions %v, want %q, and a question: %t", tt.files, err, cautions, tt.want, mustAsk)
 			}
 			s.Settle()
+		}
+	})
+}
+
+func TestDeploymentThatWouldEndAnAppsSavesIsRefusedUntilItHasTheKeyData(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		s.deploy(s.sales, "sales", `main=two usher-app.yaml={"data":false}`)
+		s.Settle()
+		saver := s.savers[s.Node(2)]
+		saver.mu.Lock()
+		saver.needsData = true
+		saver.mu.Unlock()
+
+		ctx := api.WithConsent(t.Context(), api.Consent{api.CodeNeedsConsent, api.CodeDetachesData})
+		_, err := s.sales.DeployApp(ctx, "sales", s.upload(s.sales, "main=three"), nil)
+		s.equal("deploying without the key", problemCode(err), api.CodeDetachesData)
+		s.equal("the refusal has its own reason", strings.Contains(fmt.Sprint(err), "would be read-only"), true)
+		s.equal("the app's code", s.Node(2).file("apps/sales/main"), "two")
+
+		s.deploy(s.sales, "sales", `main=three usher-app.yaml={"data":false}`)
+		s.deploy(s.sales, "sales", `main=three usher-app.yaml={"data":true}`)
+	})
+}
+
+func TestRefusedWriteRaisesOnlyAppWritesWithItsPathOnEveryNode(t *testing.T) {
+	withSavingApp(t, func(t *testing.T, s *appDataCluster) {
+		saver := s.savers[s.Node(2)]
+		saver.mu.Lock()
+		saver.refused = "refused a write to rows.csv"
+		saver.mu.Unlock()
+		time.Sleep(time.Minute)
+
+		for _, n := range s.Up() {
+			l, err := n.API().Warnings(t.Context())
+			testkit.OK(t, err)
+			var got []string
+			for _, w := range l.Items {
+				if w.Code == api.WarnAppWrites || w.Code == api.WarnDocumentFailed {
+					got = append(got, w.Code+": "+w.Text)
+				}
+			}
+			s.equal("the warnings on "+n.Name, strings.Join(got, "\n"), "app_writes: app sales cannot save on node n2: refused a write to rows.csv")
 		}
 	})
 }

@@ -117,6 +117,9 @@ type Trial struct {
 	Folder  string   `json:"folder,omitempty"`
 	Written []string `json:"written,omitempty"`
 
+	// NeedsData, which api.Trial lacks, says that the app has saved files here, and could not after a deployment without the key data.
+	NeedsData bool `json:"needs_data,omitempty"`
+
 	OlderPages int `json:"older_pages,omitempty"`
 	// OlderClients likewise counts the programs that remain there for a few minutes, because they have an open event stream.
 	OlderClients int `json:"older_clients,omitempty"`

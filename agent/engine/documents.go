@@ -41,6 +41,9 @@ type ListedDocument struct {
 
 	Discards bool `json:"discards,omitempty"` // from the engine for apps: the app writes files that it does not get back
 
+	// Refused, with Discards, describes a write that the app's read-only folder has refused. Error has this text too, so Hash covers it.
+	Refused string `json:"refused,omitempty"`
+
 	Data time.Time `json:"data,omitzero"` // from that engine too: the time of the script's output in Version
 }
 
@@ -73,7 +76,8 @@ func ParseDocumentList(b []byte) (*DocumentList, error) {
 		d := &l.Documents[i]
 		// Remove secrets from the error, because it may quote an app's output, and viewers can read it.
 		d.Error = secrets.Text(d.Error[:min(len(d.Error), 4*maxListedText)])
-		for _, text := range []*string{&d.Title, &d.Description, &d.Version, &d.Error} {
+		d.Refused = secrets.Text(d.Refused[:min(len(d.Refused), 4*maxListedText)])
+		for _, text := range []*string{&d.Title, &d.Description, &d.Version, &d.Error, &d.Refused} {
 			*text = SingleLine((*text)[:min(len(*text), maxListedText)])
 		}
 	}

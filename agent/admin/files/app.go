@@ -9,7 +9,6 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/engine/apps"
-	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -106,8 +105,15 @@ func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
 		return nil, err
 	}
 
-	c.Caution(slices.Concat(h.replacementCautions(c, f, want), h.savedFileCautions(c, f, want))...)
-	want = slices.Concat(want, history, h.readOnlyMark(c, f, want))
+	c.Caution(h.replacementCautions(c, f, want)...)
+	if err := h.checkSavedFiles(c, f, want); err != nil {
+		return nil, err
+	}
+
+	want, err = h.withReadOnlyMark(c, f, slices.Concat(want, history))
+	if err != nil {
+		return nil, err
+	}
 	return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, want, report) }, h.requireConsent(c, f, want)
 }
 
@@ -117,17 +123,6 @@ func (h *handlers) requireConsent(c *rest.Call, f appFolder, want []fsm.FileChan
 		return err
 	}
 	return c.RequireConsent()
-}
-
-// readOnlyMark returns the change that adds apps.ReadOnlyFile to the files of a deployment, if they need it. An engine that ignores the
-// file would start the app now, and might fail to after its own upgrade, when no author is watching.
-func (h *handlers) readOnlyMark(c *rest.Call, f appFolder, files []fsm.FileChange) []fsm.FileChange {
-	mark := f.name + "/" + apps.ReadOnlyFile
-	isMarked := slices.ContainsFunc(files, func(x fsm.FileChange) bool { return x.Path == mark })
-	if isMarked || !h.EnginesKnowReadOnly(c) {
-		return nil
-	}
-	return []fsm.FileChange{{Path: mark, Content: fsm.Content(content.New().ID()), Changed: fsm.StampOf(c.Now())}}
 }
 
 // replaceCode makes want the only files of an app. With always, that is a deployment even if the app has these files already.

@@ -37,7 +37,8 @@ type Deps struct {
 	// EnginesKnowReadOnly reports whether all running engines for apps can make an app's folder read-only.
 	EnginesKnowReadOnly func(*rest.Call) bool
 	// SavedFolders returns the folders, each after its node's name, in which a deployment of an app has saved files beside its code.
-	SavedFolders func(c *rest.Call, app string, revision uint64) []string
+	// needsData is engine.Trial.NeedsData of any node.
+	SavedFolders func(c *rest.Call, app string, revision uint64) (folders []string, needsData bool)
 }
 
 type handlers struct {

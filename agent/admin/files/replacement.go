@@ -4,6 +4,7 @@ import (
 	"io"
 	"io/fs"
 	"math"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -49,13 +50,20 @@ func (h *handlers) readAppFile(c *rest.Call, path string, files []fsm.FileChange
 	return io.ReadAll(io.LimitReader(file, 4<<20))
 }
 
-// savedFileCautions returns the cautions about the files that an app has saved beside its code, unless want declares them disposable.
-func (h *handlers) savedFileCautions(c *rest.Call, f appFolder, want []fsm.FileChange) []api.Caution {
+// checkSavedFiles refuses or cautions against a deployment of want over an app that has saved files beside its code, unless want declares
+// them disposable.
+func (h *handlers) checkSavedFiles(c *rest.Call, f appFolder, want []fsm.FileChange) error {
 	keeps, says := h.declaredData(c, f.name, want)
 	if says && !keeps || !slices.ContainsFunc(f.rows, isPresent) {
 		return nil
 	}
 
 	defer c.RestartTimeout() // Nodes that do not respond must not use up the time for the change.
-	return safeguard.SavedFiles(c.Locale(), f.name, keeps, h.SavedFolders(c, f.name, f.newest))
+	folders, needsData := h.SavedFolders(c, f.name, f.newest)
+	if r := safeguard.LostAbilityToSave(c.Locale(), f.name, says, needsData); r != nil {
+		return rest.NewProblem(http.StatusConflict, api.CodeDetachesData, r.Text, r.Next)
+	}
+
+	c.Caution(safeguard.SavedFiles(c.Locale(), f.name, keeps, folders)...)
+	return nil
 }

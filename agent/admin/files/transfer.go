@@ -171,7 +171,7 @@ func (h *handlers) putFile(c *rest.Call) {
 		return
 	}
 	change := fsm.FileChange{Path: path, Content: id, Size: size, Changed: fsm.StampOf(c.Now()), If: c.Condition.Match}
-	out, err := h.publish(c, row, []fsm.FileChange{change}, nil)
+	out, err := h.publishUploads(c, row, []fsm.FileChange{change}, nil, nil, nil)
 	c.Respond(&out, err)
 }
 
@@ -255,19 +255,22 @@ func (h *handlers) changeFiles(c *rest.Call) {
 		c.Fail(err)
 		return
 	}
-	var named []string
+	var named, copies []string
 	for i, change := range in.Changes {
 		if change.Delete && change.KeepDirectory {
 			named = append(named, changes[i].Path)
 		}
+		if change.From != "" {
+			copies = append(copies, changes[i].Path)
+		}
 	}
 	if !lines {
-		out, err := h.publishKeeping(c, row, changes, named, nil)
+		out, err := h.publishUploads(c, row, changes, named, copies, nil)
 		c.Respond(&out, err)
 		return
 	}
 	streamPublication(c, func(report progressFunc) (api.Published, error) {
-		return h.publishKeeping(c, row, changes, named, report)
+		return h.publishUploads(c, row, changes, named, copies, report)
 	})
 }
 

@@ -44,3 +44,15 @@ func ReplacedApp(l locale.Locale, app string, earlier []api.Deployment, actor st
 	}
 	return question(text)
 }
+
+// LostAbilityToSave refuses a deployment without the key data if it would make the folder of an app read-only that has saved files there.
+// No consent waives this, because a pipeline must fail while the working version still serves.
+func LostAbilityToSave(l locale.Locale, app string, hasKey, needsData bool) *Refusal {
+	if hasKey || !needsData {
+		return nil
+	}
+	return &Refusal{
+		Text: l.T("nothing was deployed, because app %s has saved files beside its code, and the new version's folder would be read-only", app),
+		Next: l.T("add the line data: true to usher-app.yaml to keep such files, or data: false if they are disposable"),
+	}
+}

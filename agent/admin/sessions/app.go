@@ -173,7 +173,7 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 		return engine.Trial{State: api.TrialWaiting, Detail: err.Error()}
 	}
 	if q.Trial.ID == "" && t.State == api.TrialWaiting && h.Homes.Route(q.App) != nil { // Only its homes have tried the app.
-		return engine.Trial{State: api.TrialSkipped, Detail: "the app has not been tried on this node", Written: t.Written}
+		t.State, t.Detail = api.TrialSkipped, "the app has not been tried on this node"
 	}
 	return t
 }
@@ -419,14 +419,15 @@ func (d Deps) EnginesKnowReadOnly(c *rest.Call) bool {
 }
 
 // SavedFolders implements files.Deps.SavedFolders.
-func (d Deps) SavedFolders(c *rest.Call, app string, revision uint64) (folders []string) {
-	query := api.TrialSpec{Revision: revision} // Without an ID, this starts nothing.
-	for _, t := range (&handlers{Deps: d}).trials(c, c.Backend().View(), app, query) {
-		for _, folder := range t.Written {
-			folders = append(folders, t.Node.Name+": "+folder)
+func (d Deps) SavedFolders(c *rest.Call, app string, revision uint64) (folders []string, needsData bool) {
+	query := appQuery{App: app, Trial: &api.TrialSpec{Revision: revision}} // Without an ID, this starts nothing.
+	for _, e := range (&handlers{Deps: d}).queryApps(c, c.Backend().View(), query).Items {
+		needsData = needsData || e.Trial.NeedsData
+		for _, folder := range e.Trial.Written {
+			folders = append(folders, e.Node.Name+": "+folder)
 		}
 	}
-	return folders
+	return folders, needsData
 }
 
 // ScanApp implements files.Deps.ScanApp.

@@ -184,11 +184,7 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 			}
 			out = append(out, staleWarning(s, key, d)...)
 			if d.DiscardsOn != "" {
-				text := fmt.Sprintf("app %s has written files or bookmarks that are not replicated; node %s keeps the files for a week",
-					d.Name, rest.RefOf(s.View, d.DiscardsOn).Name)
-				out = append(out, overview.NewWarning(api.WarnAppWrites, api.WarningObject{Kind: "document", Name: key}, text,
-					"add the line data: true to its usher-app.yaml and upload those that it needs to app-data, or add data: false if they "+
-						"are disposable; usher app log lists them, also those in HOME, which is never replicated"))
+				out = append(out, writesWarning(s.View, key, d))
 			}
 		}
 		slices.Sort(unclaimed)
@@ -201,4 +197,18 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 		slices.SortFunc(out, func(a, b api.Warning) int { return cmp.Compare(a.ID, b.ID) })
 		return out
 	}
+}
+
+// writesWarning returns the warning about an app whose saves are refused or not replicated.
+func writesWarning(v fsm.View, key string, d inventory.Document) api.Warning {
+	about, node := api.WarningObject{Kind: "document", Name: key}, rest.RefOf(v, d.DiscardsOn).Name
+	if d.Refused != "" {
+		text := fmt.Sprintf("app %s cannot save on node %s: %s", d.Name, node, d.Refused)
+		return overview.NewWarning(api.WarnAppWrites, about, text, "have its author deploy it with that line; usher app log shows the errors")
+	}
+
+	text := fmt.Sprintf("app %s has written files or bookmarks that are not replicated; node %s keeps the files for a week", d.Name, node)
+	return overview.NewWarning(api.WarnAppWrites, about, text,
+		"add the line data: true to its usher-app.yaml and upload those that it needs to app-data, or add data: false if they "+
+			"are disposable; usher app log lists them, also those in HOME, which is never replicated")
 }

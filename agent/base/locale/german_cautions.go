@@ -48,5 +48,8 @@ func germanCautions() map[string]string {
 		"%s has saved files beside its code, for which it needs the key data; to keep them, add \"data: true\" to usher-app.yaml, or else \"data: false\"": "%s hat Dateien neben dem Code gespeichert und braucht dafür den Schlüssel data; um sie zu behalten, tragen Sie \"data: true\" in usher-app.yaml ein, andernfalls \"data: false\"",
 		"with data: true, %s starts without the files that it has saved so far; these folders keep them for a week, and those with * appear when the app stops: %s; to continue with one of them, an administrator runs this on its node, before users save more: usher file put FOLDER %s": "mit data: true startet %s ohne die bisher gespeicherten Dateien; diese Ordner behalten sie eine Woche lang, und die mit * erscheinen, wenn die App endet: %s; um mit einem davon fortzufahren, führt ein Administrator auf dessen Knoten Folgendes aus, bevor Benutzer mehr speichern: usher file put FOLDER %s",
 		"this lets every account of provider %s sign in, not only %s": "damit kann sich jedes Konto des Anbieters %s anmelden, nicht nur %s",
+
+		"nothing was deployed, because app %s has saved files beside its code, and the new version's folder would be read-only": "nichts wurde veröffentlicht, weil die App %s Dateien neben ihrem Code gespeichert hat und der Ordner der neuen Version schreibgeschützt wäre",
+		"add the line data: true to usher-app.yaml to keep such files, or data: false if they are disposable":                   "tragen Sie die Zeile data: true in usher-app.yaml ein, um solche Dateien zu behalten, oder data: false, wenn sie entbehrlich sind",
 	}
 }

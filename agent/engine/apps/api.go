@@ -211,6 +211,13 @@ func (s *Server) documents() engine.DocumentList {
 			d.Title = cmp.Or(d.Title, oneLine(v.Title, maxText))
 			d.Error = cmp.Or(d.Error, v.failure)
 		}
+
+		d.Refused = a.refusalReport(time.Now())
+		d.Discards = d.Discards || d.Refused != ""
+		if !strings.Contains(d.Error, d.Refused) { // A failed start names it already.
+			d.Error = strings.TrimPrefix(d.Error+"; "+d.Refused, "; ")
+		}
+
 		if a.hasFolder && a.cannotStart(time.Now()) {
 			d.Version = ""
 		}

@@ -71,6 +71,8 @@ type app struct {
 	wrote     bool // this node has files that it has written, which are not replicated
 	usesHome  bool // its log has named the data in its HOME; only the scanner uses this
 
+	refused atomic.Pointer[refusal] // the latest of any of its processes, or nil; the lock does not guard this
+
 	launched    []*process // those whose program runs, including those that are stopping
 	interrupted bool       // launch has stopped a process that was ready, and no other is ready yet
 	killed      time.Time  // when a process was last stopped before it had finished its work or its exit
@@ -169,6 +171,8 @@ type process struct {
 
 	modified atomic.Pointer[map[int64]bool] // the Unix times of the files in its copy; the lock does not guard this
 	public   map[string]bool                // the paths that a static app serves
+
+	refused atomic.Pointer[refusal] // its latest, or nil; the lock does not guard this
 
 	follows  *version // the later version whose output it has got, or nil; see runs
 	frozen   bool     // it gets no further output; see freeze

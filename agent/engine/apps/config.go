@@ -75,6 +75,7 @@ type settings struct {
 	lowered     string   // the values that the node's ceilings have changed
 
 	hasReadOnlyFile bool
+	strictWrites    bool // that file has ReadOnlyContent
 }
 
 // limits are the settings for which the node's file has defaults.
@@ -257,6 +258,8 @@ func (c *Config) inspect(dir string) (s settings, err error) {
 	files, _ := fs.Glob(folder, "*") // the pattern is valid
 	r := readRecord(readerOf(folder))
 	s.directories, s.hasReadOnlyFile = r.Directories, slices.Contains(files, ReadOnlyFile)
+	mark, _ := readIn(folder, ReadOnlyFile) // It may not exist.
+	s.strictWrites = string(mark) == ReadOnlyContent
 	if s.Refresh != nil {
 		s.directories = append(s.directories, emptyOutputDirs(folder)...)
 	}

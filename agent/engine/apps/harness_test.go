@@ -136,6 +136,9 @@ func (w *testServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o su
 	case f.code == "exits" || w.broken.Load():
 		io.WriteString(out, "Error in library(x) : \n  there is no package\nExecution halted")
 		return errors.New("exit status 1")
+	case f.code == "writes at its start":
+		io.WriteString(out, "PermissionError: [Errno 13] Permission denied: 'instance'")
+		return errors.New("exit status 1")
 	case f.code != "hangs":
 		io.WriteString(out, "KeyError: harmless\n")
 		closePort = w.serve(cmd.Args[1], f)
@@ -267,6 +270,8 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Location", r.FormValue("to"))
 	case path == "/write":
 		os.WriteFile(filepath.Join(f.cmd.Dir, r.FormValue("name")), []byte("written"), 0o600)
+	case path == "/print":
+		fmt.Fprintln(f.out, strings.ReplaceAll(r.FormValue("line"), "$PWD", realPath(f.cmd.Dir)))
 	case path == "/file":
 		b, _ := os.ReadFile(filepath.Join(f.cmd.Dir, r.FormValue("name")))
 		w.Write(b)

@@ -47,6 +47,8 @@ var (
 	launchWork string
 	//go:embed launch_started.py
 	launchStarted string
+	//go:embed launch_writes.py
+	launchWrites string
 )
 
 func standardKinds() map[string]kind {
@@ -58,7 +60,8 @@ func standardKinds() map[string]kind {
 	const interrupt = stopSignal(syscall.SIGINT)
 	// The launcher is passed as an expression, because apps mistake Rscript's script for their own file.
 	shinyInR := words{"Rscript", "-e", "eval(parse('../launch_shiny.R'))", "{file}", "{port}"}
-	forUvicorn := launchGuard + launchWork + launchUvicorn
+	forPython := launchWrites + launchGuard + launchWork
+	forUvicorn := forPython + launchUvicorn
 	inPython := func(framework string, mains ...string) kind {
 		command := words{python, "-c", forUvicorn + launchStarted + launchPython, framework, "{file}", "{port}", "{prefix}"}
 		return kind{mains: mains, StopSignal: interrupt, Command: command}
@@ -68,7 +71,7 @@ func standardKinds() map[string]kind {
 		"shiny-python": {Imports: "shiny", StopSignal: interrupt, Command: words{python, "-c", forUvicorn + launchShiny, "run",
 			"--host=127.0.0.1", "--port={port}", "--log-level=warning", "--no-dev-mode", "{file}"}, shiny: true},
 		"streamlit": {File: []string{"streamlit_app.py"}, Imports: "streamlit",
-			Command: words{python, "-c", launchGuard + launchWork + launchStreamlit, "run", "{file}",
+			Command: words{python, "-c", forPython + launchStreamlit, "run", "{file}",
 				"--server.address=127.0.0.1", "--server.port={port}", "--server.baseUrlPath=", "--server.headless=true",
 				"--server.fileWatcherType=none", "--browser.gatherUsageStats=false"}},
 

@@ -72,6 +72,7 @@ func TestRealAppOfEachKindWorksInChromiumAndHidesItsErrors(t *testing.T) {
 			old := r.openTab("clicks=0", "Add")
 			r.act(old, addButton+".click()", "clicks=1", tt.hidden)
 			r.has(r.eval(old, pageText), "!PASSWORD")
+			r.has(r.documents(), "!refused")
 			if !tt.tabs {
 				return
 			}
@@ -132,7 +133,7 @@ func openRealAppWith(t *testing.T, files fs.FS, isolate bool) *realApp {
 		r.o.system = &ordinaryUser{}
 	}
 	testkit.OK(t, errors.Join(err, os.CopyFS(filepath.Join(r.o.Dir, "a"), files)))
-	r.write("a/version", "v1", "a/"+ReadOnlyFile, "", "_shared/version.R", "shared <- 'shared'")
+	r.write("a/version", "v1", "a/"+ReadOnlyFile, ReadOnlyContent, "_shared/version.R", "shared <- 'shared'")
 	r.s, err = Open(r.o)
 	testkit.OK(t, err)
 	door := httptest.NewUnstartedServer(http.StripPrefix("/bi", http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -161,6 +162,8 @@ func openRealAppWith(t *testing.T, files fs.FS, isolate bool) *realApp {
 	r.url, r.browser = strings.Replace(door.URL, "127.0.0.1", "apps.example", 1)+"/bi/a/", browser.Start(t)
 	return r
 }
+
+func (r *realApp) documents() string { return string(encode(r.s.documents())) }
 
 func (r *realApp) openTab(texts ...string) *devtools.Tab {
 	tab, err := r.browser.Browser.Open()

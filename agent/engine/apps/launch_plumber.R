@@ -1,7 +1,8 @@
 # Starts a plumber API. The arguments are the main file and the port.
 local({
   file <- commandArgs(TRUE)[[1]]
-  if (nzchar(Sys.getenv("USHER_APP_READ_ONLY"))) options(device = function(...) grDevices::pdf(NULL, ...)) # instead of Rplots.pdf
+  has_started <- FALSE
+  if (nzchar(Sys.getenv("USHER_APP_READ_ONLY"))) eval(parse("../launch_writes.R"), .BaseNamespaceEnv)(function() has_started)
   api <- if (tolower(basename(file)) == "entrypoint.r") plumber::plumb(dir = dirname(file)) else plumber::plumb(file)
   api$setDebug(nzchar(Sys.getenv("USHER_APP_SHOW_ERRORS")))
   secret <- Sys.getenv("USHER_APP_CALLER_SECRET")
@@ -15,5 +16,6 @@ local({
       call(req)
     }
   }
+  has_started <- TRUE
   api$run(host = "127.0.0.1", port = as.integer(commandArgs(TRUE)[[2]]))
 })

@@ -264,6 +264,8 @@ elif framework == "voila":
     if show_errors:
         report_errors_in_voila()
     report_work_in_voila()
+    if os.environ.get("USHER_APP_READ_ONLY"):
+        os.environ["PYTHONSTARTUP"] = os.path.abspath("../launch_writes.py")
     private: "list[str]" = []
     if sys.platform == "linux":
         # Any program could read a kernel's output from a TCP port. The path of a Unix socket must be short, as this alias is.

@@ -3,9 +3,22 @@ local({
   file <- commandArgs(TRUE)[[1]]
   port <- commandArgs(TRUE)[[2]]
 
-  # Without a file, R's default device would fail to create Rplots.pdf.
   is_read_only <- nzchar(Sys.getenv("USHER_APP_READ_ONLY"))
-  if (is_read_only) options(device = function(...) grDevices::pdf(NULL, ...))
+  if (is_read_only) {
+    # A user can act only once the page has been filled. What the server function and its observers do before that is part of the start.
+    try({
+      begin <- shiny:::ShinySession$public_methods$initialize
+      body(begin) <- bquote({
+        .(body(begin))
+        self$onFlushed(function() self$request$usher.is_loaded <- TRUE)
+      })
+      shiny:::ShinySession$set("public", "initialize", begin, overwrite = TRUE)
+    })
+    eval(parse("../launch_writes.R"), .BaseNamespaceEnv)(function() {
+      session <- shiny::getDefaultReactiveDomain()
+      isTRUE(session$request$usher.is_loaded) && !session$isClosed()
+    })
+  }
 
   # Apps read SHINY_PORT to tell a server from a laptop. Shiny then warns unless it finds a version, and leaves bookmarks to the server.
   Sys.setenv(SHINY_PORT = port, SHINY_SERVER_VERSION = "1.5.0")
@@ -19,7 +32,10 @@ local({
       if (dir.exists(data) && dir.create(file.path(replicated, id), recursive = TRUE)) {
         return(callback(file.path(replicated, id)))
       }
-      if (is_read_only) stop("The app cannot keep bookmarks. It needs data: true in usher-app.yaml.", call. = FALSE)
+      if (is_read_only) {
+        message("bookmark: Permission denied: 'shiny_bookmarks'")
+        stop("The app cannot keep bookmarks. It needs data: true in usher-app.yaml.", call. = FALSE)
+      }
       message("usher: a bookmark is saved only on this node, because the app has no writable folder in app-data")
       dir.create(file.path(on_node, id), recursive = TRUE)
       callback(file.path(on_node, id))

@@ -20,6 +20,7 @@ def save_dir(key: str) -> pathlib.Path:
             (place / key).mkdir()
             return place / key
     if os.environ.get("USHER_APP_READ_ONLY"):
+        print("bookmark: Permission denied: 'shiny_bookmarks'")
         raise RuntimeError("The app cannot keep bookmarks. It needs data: true in usher-app.yaml.")
     print("usher: a bookmark is saved only on this node, because the app has no writable folder in app-data")
     (on_node / key).mkdir(parents=True)

@@ -60,6 +60,7 @@ type output struct {
 	secrets []string // to hide; set before the process starts
 
 	forward func(line string) // if set, it gets the lines instead of log
+	watch   func(line string) // if set before the process starts, it also gets each line that the process prints
 
 	mu       sync.Mutex
 	partial  []byte
@@ -95,7 +96,11 @@ func (o *output) endLine() {
 	if text == "" || strings.Contains(text, "GET "+engine.DefaultPrefix) {
 		return
 	}
+
 	o.add(text)
+	if o.watch != nil {
+		o.watch(text)
+	}
 }
 
 func (o *output) add(line string) {

@@ -161,7 +161,11 @@ func (s *Server) run(ctx context.Context, p *process) {
 		err = cmp.Or(err, errors.New("exit status 0"))
 		out.flush() // The output goes only to the app's log and not into err, because err reaches viewers, alerts and tasks.
 		s.reportKill(p, out)
-		s.explainFailedStart(p, out)
+		s.locked(func() {
+			if !p.ready && p.pid != 0 {
+				err = s.withAdvice(p, err)
+			}
+		})
 		if p.version.keepsData() {
 			_ = noteDeleted(cmd.Dir) // After a failure, the deleted files come back.
 		}
@@ -351,7 +355,7 @@ func (s *Server) watch(ctx context.Context, p *process) {
 	if err := s.awaitSession(ctx, p); err != nil {
 		// Wait a moment before stopping the app, because it may log its error after it has responded.
 		if cadence.Sleep(ctx, 200*time.Millisecond) == nil {
-			s.update(func() { p.app.end(p, err, time.Now()) })
+			s.update(func() { p.app.end(p, s.withAdvice(p, err), time.Now()) })
 		}
 		return
 	}

@@ -102,17 +102,21 @@ func TestShinyBookmarksSurviveRestartWithCustomCommand(t *testing.T) {
 	}
 }
 
-func TestDataInTheHomeOfAnAppWithDataIsReported(t *testing.T) {
+func TestDataInTheHomeOfAnAppIsReported(t *testing.T) {
 	for name, want := range map[string]string{".cache/a": "!discards", ".local/share/pins/a": "discards", "notes.txt": "discards"} {
-		withTestServer(t, func(w *testServer) {
-			testkit.OK(w, os.MkdirAll(filepath.Join(w.o.Dir, "..", "app-data", "a"), 0o700))
-			w.deploy("a/main", "v1")
-			name = filepath.Join(w.o.StateDir, homesDir, "a", name)
-			testkit.OK(w, os.MkdirAll(filepath.Dir(name), 0o700))
-			testkit.OK(w, os.WriteFile(name, nil, 0o600))
-			w.wait(2 * time.Minute)
-			w.has(w.api("GET", "documents", ""), want)
-		})
+		for _, hasDataFolder := range []bool{true, false} {
+			withTestServer(t, func(w *testServer) {
+				if hasDataFolder {
+					testkit.OK(w, os.MkdirAll(filepath.Join(w.o.Dir, "..", "app-data", "a"), 0o700))
+				}
+				w.deploy("a/main", "v1")
+				file := filepath.Join(w.o.StateDir, homesDir, "a", name)
+				testkit.OK(w, os.MkdirAll(filepath.Dir(file), 0o700))
+				testkit.OK(w, os.WriteFile(file, nil, 0o600))
+				w.wait(2 * time.Minute)
+				w.has(w.api("GET", "documents", ""), want)
+			})
+		}
 	}
 }
 

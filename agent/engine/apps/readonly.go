@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -14,12 +15,16 @@ import (
 // A process's copy of the app is deleted when it stops. Unless the app has the key data, the copy is therefore read-only, so that a
 // save fails instead of being lost. See ADR 0139.
 
-// ReadOnlyFile is the file that a deployment adds to an app's folder from feature level 16. Versions without it may rely on
-// writing to their copy.
+// ReadOnlyFile is the file that the API adds to the folder of a deployed or new app. Versions without it may rely on writing to their copy.
 const ReadOnlyFile = ".app-read-only"
 
-const readOnlyText = "the app's folder is read-only; if the app writes there, add data: true to " + settingsFile +
-	" to keep its files, or data: false if they are disposable"
+// ReadOnlyContent is the content of ReadOnlyFile. Versions with another one are from 0.11.0, and may rely on R ignoring a refused write.
+const ReadOnlyContent = "strict\n"
+
+const (
+	dataAdvice   = "add data: true to " + settingsFile + " to keep its files, or data: false if they are disposable"
+	readOnlyText = "the app's folder is read-only; if the app writes there, " + dataAdvice
+)
 
 // folderMode returns what becomes of the files that a version writes beside its code on this node, or "" if it runs no program.
 func (s *Server) folderMode(v *version) string {
@@ -39,6 +44,13 @@ func (s *Server) folderMode(v *version) string {
 	return api.FolderSetAside
 }
 
+// needsData reports whether a version can save files beside its code, but could not if it were deployed again without the key data.
+func (s *Server) needsData(v *version) bool {
+	redeployed := &version{settings: v.settings}
+	redeployed.hasReadOnlyFile = true
+	return !s.isReadOnly(v) && s.isReadOnly(redeployed)
+}
+
 func (s *Server) isReadOnly(v *version) bool { return s.folderMode(v) == api.FolderReadOnly }
 
 // needsModes reports whether the modes of a version's copy must keep it from writing. Landlock is preferred, because R's file.copy and
@@ -52,13 +64,24 @@ func (s *Server) makeReadOnly(p *process, cmd *exec.Cmd, out *output) error {
 	}
 
 	out.note(readOnlyText)
+	out.watch = s.watchRefusals(p, out)
 	cmd.Env = append(cmd.Env, "USHER_APP_READ_ONLY=1")
+	if p.version.strictWrites {
+		cmd.Env = append(cmd.Env, "USHER_APP_STRICT_WRITES=1")
+	}
 
 	// R opens this file for any plot without a device. The launchers prevent that, but not in child processes.
-	if strings.EqualFold(filepath.Ext(p.version.File), ".r") {
+	isR := strings.EqualFold(filepath.Ext(p.version.File), ".r")
+	if isR {
 		plots := filepath.Join(cmd.Dir, plotsFile)
 		_ = os.Remove(plots) // Authors often deploy one by accident.
 		if err := os.Symlink(os.DevNull, plots); err != nil {
+			return err
+		}
+	}
+
+	if isR && isShiny(p.version.Kind) {
+		if err := linkCache(p, cmd.Dir); err != nil {
 			return err
 		}
 	}
@@ -69,13 +92,16 @@ func (s *Server) makeReadOnly(p *process, cmd *exec.Cmd, out *output) error {
 	return nil
 }
 
-// explainFailedStart repeats readOnlyText below the output of a process that has exited before it was ready.
-func (s *Server) explainFailedStart(p *process, out *output) {
-	var hasFailed bool
-	s.locked(func() { hasFailed = !p.ready && !errors.Is(p.ended, errUnused) })
-	if hasFailed && s.isReadOnly(p.version) {
-		out.note(readOnlyText)
+// linkCache gives Shiny for R a writable app_cache beside its main file in dir. Without one, it compiles the app's theme for each page.
+func linkCache(p *process, dir string) error {
+	const name = "app_cache"
+	link, target := filepath.Join(dir, filepath.Dir(p.version.File), name), filepath.Join(p.dir, "tmp", name)
+
+	err := os.Rename(link, target) // A deployed cache may have fonts that the node cannot download.
+	if errors.Is(err, fs.ErrNotExist) {
+		err = os.Mkdir(target, 0o700)
 	}
+	return cmp.Or(err, os.Symlink(target, link))
 }
 
 // denyWrites takes the permission to write from all files and directories in a tree. It follows no link.

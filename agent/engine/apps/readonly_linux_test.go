@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 	"testing/fstest"
 	"time"
@@ -110,8 +109,8 @@ func TestFailedStartOfAReadOnlyAppNamesTheKeyData(t *testing.T) {
 		w.equal("the folder", w.trial("a", "1").Folder, api.FolderReadOnly)
 
 		w.deploy("a/main", "exits")
-		_, afterError, _ := strings.Cut(w.try("a", "2"), "Execution halted")
-		w.has(afterError, "add data: true")
+		w.has(w.try("a", "2"), "failed exit status 1; if the app writes to its read-only folder, add data: true")
+		w.has(w.api("GET", "documents", ""), "add data: true", "!refused")
 
 		w.deploy("a/"+settingsFile, "data: false")
 		w.has(w.try("a", "3"), "failed", "!add data: true")
@@ -207,6 +206,7 @@ func TestRealReadOnlyAppsRenderAndTakeUploadsButConfirmNoSave(t *testing.T) {
 				r.equal("the report", r.eval(tab, downloadFile+`.then(text => text.includes("sum 42"))`), "true")
 			}
 			r.act(tab, addButton+".click()", "cannot keep bookmarks")
+			r.awaitRefusal("shiny_bookmarks")
 		})
 
 		t.Run(fmt.Sprint("Gradio, isolate ", isolate), func(t *testing.T) {
@@ -219,6 +219,7 @@ func TestRealReadOnlyAppsRenderAndTakeUploadsButConfirmNoSave(t *testing.T) {
 			testkit.OK(t, tab.Until(5*time.Minute, `!!document.querySelector("input[type=file]")`))
 			r.act(tab, uploadFile, "uploaded=4000000")
 			r.act(tab, addButton+".click()", "not saved")
+			r.awaitRefusal("a SQLite database")
 		})
 	}
 }

@@ -75,6 +75,7 @@ func newScanner(s *Server) *scanner {
 	}
 	for _, a := range s.apps {
 		s.loadLog(a)
+		s.loadRefusal(a)
 	}
 	return c
 }
@@ -294,8 +295,8 @@ func (c *scanner) deploy(a *app, f *folder) error {
 	return nil
 }
 
-// sweep deletes the copies of dropped versions, and the logs and homes of removed apps. A later app of the same name would otherwise
-// find the credentials and startup files in that home. Processes have their own copies, unless they are static.
+// sweep deletes the copies of dropped versions, and the logs, refusals and homes of removed apps. A later app of the same name would
+// otherwise find the credentials and startup files in that home. Processes have their own copies, unless they are static.
 func (c *scanner) sweep() {
 	needed := map[string]bool{}
 	c.locked(func() {
@@ -308,9 +309,10 @@ func (c *scanner) sweep() {
 			}
 			newer, older := c.logFiles(a.name)
 			needed[newer], needed[older], needed[filepath.Join(c.o.StateDir, homesDir, a.name)] = true, true, true
+			needed[c.refusalFile(a)] = true
 		}
 	})
-	for _, dir := range slices.Concat(c.stored(versionsDir), c.stored(logsDir), c.stored(homesDir)) {
+	for _, dir := range slices.Concat(c.stored(versionsDir), c.stored(logsDir), c.stored(homesDir), c.stored(refusedDir)) {
 		if !needed[dir] {
 			c.remove(dir)
 		}

@@ -167,6 +167,7 @@ func (s *Server) prepare() (err error) {
 		os.MkdirAll(filepath.Join(o.StateDir, versionsDir), 0o700),
 		os.MkdirAll(filepath.Join(o.StateDir, logsDir), 0o700),
 		os.MkdirAll(filepath.Join(o.StateDir, homesDir), 0o700),
+		os.MkdirAll(filepath.Join(o.StateDir, refusedDir), 0o700),
 	)
 }
 

@@ -112,6 +112,9 @@ func (f *fakeApp) sessionPage(w http.ResponseWriter, r *http.Request) bool {
 	case f.code == "page crashes":
 		time.AfterFunc(time.Second, func() { f.exit(errors.New("signal: segmentation fault")) })
 		panic(http.ErrAbortHandler)
+	case f.code == "page saves":
+		fmt.Fprintln(f.out, "sqlite3.OperationalError: unable to open database file")
+		w.WriteHeader(http.StatusInternalServerError)
 	case f.code == "page hangs":
 		<-r.Context().Done()
 	case f.code == "page fails", f.code == "page fails too", f.pagesFail.Load():

@@ -35,6 +35,8 @@ const (
 
 const plotsFile = "Rplots.pdf"
 
+const homeText = "HOME is not replicated; with data: true in " + settingsFile + ", save these in USHER_APP_DATA instead: "
+
 const (
 	writtenDir      = "app-written" // in Options.StateDir; it has APP/TIME-PROCESS/PATH
 	writtenLayout   = "2006-01-02T15.04.05Z"
@@ -43,10 +45,10 @@ const (
 	writtenEvery    = time.Minute
 )
 
-//go:embed launch_*.R
-var launchersInR embed.FS
+//go:embed launch_*.R launch_writes.py
+var launcherFiles embed.FS
 
-// copyVersion copies a process's version to work. Beside it, it puts the launchers for R, and links to the shared folders, so that
+// copyVersion copies a process's version to work. Beside it, it puts launcherFiles, and links to the shared folders, so that
 // paths such as ../_shared work as in the library.
 func (s *Server) copyVersion(p *process, work string) error {
 	files, err := listFiles(p.version.dir)
@@ -64,7 +66,7 @@ func (s *Server) copyVersion(p *process, work string) error {
 
 // copyListed is copyVersion for some of the files. What the process writes is not kept.
 func (s *Server) copyListed(p *process, work string, files []file) error {
-	if err := cmp.Or(os.MkdirAll(work, 0o700), os.CopyFS(filepath.Dir(work), launchersInR)); err != nil {
+	if err := cmp.Or(os.MkdirAll(work, 0o700), os.CopyFS(filepath.Dir(work), launcherFiles)); err != nil {
 		return err
 	}
 
@@ -323,14 +325,14 @@ func (c *scanner) scanWritten() {
 		}
 	}
 	for _, a := range c.allApps() { // Only this goroutine changes hasFolder.
-		bookmarks, _ := os.ReadDir(filepath.Join(c.o.StateDir, bookmarksDir, a.name)) // Most apps have no such directory.
-		wrote[a.name] = wrote[a.name] || len(bookmarks) > 0 && !a.hasFolder
-		if saved := savedIn(filepath.Join(c.o.StateDir, homesDir, a.name)); len(saved) > 0 && a.hasFolder {
-			if wrote[a.name] = true; !a.usesHome {
-				a.log.add(oneLine("usher: HOME is not replicated; save these in USHER_APP_DATA instead: "+strings.Join(saved, ", "), maxLine))
-			}
-			a.usesHome = true
+		saved := savedIn(filepath.Join(c.o.StateDir, homesDir, a.name))
+		if len(saved) > 0 && !a.usesHome {
+			a.log.add(oneLine("usher: "+homeText+strings.Join(saved, ", "), maxLine))
 		}
+
+		a.usesHome = len(saved) > 0
+		hasLocalBookmarks := !a.hasFolder && c.hasBookmarks(a.name)
+		wrote[a.name] = wrote[a.name] || a.usesHome || hasLocalBookmarks
 	}
 	var running []*process
 	c.locked(func() { running = c.processes() })
@@ -349,6 +351,12 @@ func (c *scanner) scanWritten() {
 		}
 	})
 	c.writtenAt = began
+}
+
+// hasBookmarks reports whether an app has saved bookmarks on this node only.
+func (s *Server) hasBookmarks(app string) bool {
+	bookmarks, _ := os.ReadDir(filepath.Join(s.o.StateDir, bookmarksDir, app)) // Most apps have no such directory.
+	return len(bookmarks) > 0
 }
 
 // savedIn returns the entries of an app's HOME that probably hold its data. Other hidden ones are usually caches and settings of libraries.

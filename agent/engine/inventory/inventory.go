@@ -113,6 +113,7 @@ type Document struct {
 	Error              string
 	FailedOn           peer.ID // one of the nodes that report Error
 	DiscardsOn         peer.ID // one of the nodes that report engine.ListedDocument.Discards
+	Refused            string  // what that node reports as engine.ListedDocument.Refused
 
 	Data []Data // only for an app with a script: one for each list that has it
 }
@@ -147,11 +148,11 @@ func (s *Snapshot) Documents(v fsm.View) map[string]Document {
 			if l.Version != "" && !slices.Contains(d.Versions, l.Version) {
 				d.Versions = append(d.Versions, l.Version)
 			}
-			if l.Error != "" {
+			if l.Error != "" && l.Error != l.Refused { // The app still serves.
 				d.Error, d.FailedOn = l.Error, id.Node()
 			}
-			if l.Discards {
-				d.DiscardsOn = id.Node()
+			if l.Discards && d.Refused == "" {
+				d.DiscardsOn, d.Refused = id.Node(), l.Refused
 			}
 			if v.RefreshTask(l.Key) != nil {
 				d.Data = append(d.Data, Data{id.Node(), l.Data, l.Error})

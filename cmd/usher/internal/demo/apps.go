@@ -159,14 +159,15 @@ func (d *demo) recordKinds(ctx context.Context, c *api.Client) error {
 			continue
 		}
 
+		if record == nil {
+			continue
+		}
+
 		content, err := c.Upload(ctx, demoApps, bytes.NewReader(record), int64(len(record)))
 		if err != nil {
 			return err
 		}
-		changes := []api.FileChange{{Path: name + "/" + apps.ReadOnlyFile, Content: content.Content, Size: content.Size}} // Any content will do.
-		if record != nil {
-			changes = append(changes, api.FileChange{Path: name + "/" + apps.RecordFile, Content: content.Content, Size: content.Size})
-		}
+		changes := []api.FileChange{{Path: name + "/" + apps.RecordFile, Content: content.Content, Size: content.Size}}
 		if _, err := c.ChangeFiles(ctx, demoApps, changes, nil); err != nil {
 			return err
 		}

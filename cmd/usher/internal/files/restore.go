@@ -58,6 +58,7 @@ type restoreResult struct {
 }
 
 func libraryRestore(c *command.Call) error {
+	c.Ctx = api.Restoring(c.Ctx)
 	name, dir := c.Arg(0), c.Arg(1)
 	from, err := archive.Open(dir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -43,6 +43,7 @@ func parseAt(text string, now time.Time) (time.Time, error) {
 
 // restoreAt makes a folder what it was at an earlier time.
 func restoreAt(c *command.Call) error {
+	c.Ctx = api.Restoring(c.Ctx)
 	p, err := parseLocation(c.Arg(0))
 	if err != nil {
 		return err

@@ -242,3 +242,36 @@ func TestConsoleSetsUpWhatOtherProxiesHave(t *testing.T) {
 		}
 	})
 }
+
+func TestGrantsProtectAServedFileUnderEachOfItsAddresses(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLibrarySite(t, "wiki.example")
+		ctx, client, widen := t.Context(), c.Node(1).API(), api.Widen(api.WidenAllow)
+		protect := func(application string) {
+			c.succeeds(client.PutGrant(ctx, application, api.GrantSpec{Application: application, Document: "*", To: []string{"anyone"}}, widen))
+			index := api.GrantSpec{Application: application, Path: "/Guide/index.html", To: []string{"user:ada"}}
+			c.succeeds(client.PutGrant(ctx, application+"-index", index, widen))
+			c.Settle()
+		}
+
+		protect("wiki")
+		for path, want := range map[string]int{"/": http.StatusOK, "/Guide/": http.StatusForbidden, "/Guide/index.html": http.StatusForbidden} {
+			if got := c.user(c.Node(3)).Get(path); got.status != want {
+				t.Errorf("%s gives %v, want %d", path, got, want)
+			}
+		}
+
+		serve := func(url string) string {
+			spec := c.spec
+			spec.Hosts, spec.EngineURLs = []string{"other.example"}, []string{url}
+			return said(must(client.PutApplication(ctx, "other", spec, widen)).Meta)
+		}
+		expectText(t, "a misspelled folder", serve("library:site/WWW"), "there is no file in site/WWW/")
+		expectText(t, "the right one", serve("library:site/www2"), "!there is no file")
+
+		serve("library:site")
+		protect("other")
+		expectText(t, "the same grants one folder higher", warningTexts(c.Cluster, api.WarnGrantsBypassed), "application other opens")
+	})
+}

@@ -11,11 +11,12 @@ func basic(credentials string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(credentials))
 }
 
-func TestOnlyAUserTokenIsTakenFromBasicCredentials(t *testing.T) {
+func TestOnlyATokenOfTheClusterIsTakenFromBasicCredentials(t *testing.T) {
 	for header, want := range map[string]string{
 		basic("ada:ushd_a"): "ushd_a", basic(":ushd_ab"): "ushd_ab", basic("corp:ada:ushd_abc"): "ushd_abc",
 		"bASIC  eDp1c2hkX2E": "ushd_a", basic("ada:ushd_abcdefgh") + "!": "ushd_abcdef", "Bearer ushd_a": "ushd_a",
-		basic("ada:secret"): "", basic("ushd_a:secret"): "", basic("ada:xushd_a"): "", basic("ada:eyJhbGci"): "", "Basic": "", "Basic !": "",
+		basic("ada:secret"): "", basic("ada:xushd_a"): "", basic("ada:eyJhbGci"): "", "Basic": "", "Basic !": "",
+		basic("ushd_a:"): "ushd_a", basic("ushd_a:ushd_b"): "ushd_b", basic("x:usht_a"): "usht_a", basic("ushl_a:x"): "ushl_a",
 		"Digest " + basic("ada:ushd_a")[6:]: "",
 	} {
 		r, value := &request{scratch: make([]byte, 0, 512)}, []byte(header)

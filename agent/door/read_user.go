@@ -439,7 +439,7 @@ func (r *request) readAuthorization(i int) bool {
 	if ours || len(token) > 0 && r.tokenField == 0 {
 		r.tokenField = i + 1
 	}
-	return ours || bytes.HasPrefix(token, []byte(apiTokenPrefix)) || bytes.HasPrefix(token, []byte(loginPrefix))
+	return isClusterToken(token)
 }
 
 // byProgram reports whether a token identified the user.

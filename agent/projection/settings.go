@@ -84,6 +84,8 @@ func applicationAddresses(v fsm.View, a *fsm.Application) door.ApplicationSettin
 		Name: a.Name, Hosts: a.Hosts, StripPrefix: fsm.DoorStripPrefix.In(v), DocumentHosts: documentHosts(a),
 		RedirectRoot: fsm.DoorRedirectRoot.In(v),
 	}
+	library, _ := a.Library()
+	out.ServesFiles = library != ""
 	if a.HasAnyHost() {
 		out.NamedHosts = v.NamedHosts()
 	}

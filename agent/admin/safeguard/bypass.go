@@ -40,13 +40,22 @@ func Bypasses(v fsm.View) (out []Bypass) {
 				}
 
 				compared[strict] = true
-				if grant.AdmitsMore(v, open, strict) {
+				if grant.AdmitsMore(v, open, strict) || hasShiftedPaths(v, open, strict) {
 					out = append(out, Bypass{strict.Name, open.Name, url})
 				}
 			}
 		}
 	}
 	return out
+}
+
+// hasShiftedPaths reports whether two applications have grants for paths that are relative to different folders. Equal patterns then
+// protect different files.
+func hasShiftedPaths(v fsm.View, a, b *fsm.Application) bool {
+	hasPaths := func(of *fsm.Application) bool {
+		return slices.ContainsFunc(v.GrantsOf(of.Name), func(g *fsm.Grant) bool { return g.Path != "" })
+	}
+	return folderOf(v, a) != folderOf(v, b) && hasPaths(a) && hasPaths(b)
 }
 
 // haveServer reports whether all of some applications, which may be nil, reach the same server at a URL.

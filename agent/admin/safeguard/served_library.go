@@ -63,9 +63,24 @@ func (t Trial) servedLibraries() (out []api.Caution) {
 		} else {
 			text += "; " + t.T("their scripts can act as any user of what shares its host: %s", excerpt.List(neighbors, 20, ", "))
 		}
-		out = append(out, lockout(text)...)
+		out = slices.Concat(out, lockout(text), t.emptyFolder(name, folder))
 	}
 	return out
+}
+
+// emptyFolder warns if a stored library has no file in a folder, which is then probably misspelled.
+func (t Trial) emptyFolder(library, folder string) []api.Caution {
+	l := t.Before.Library(library)
+	if l == nil || folder == "" {
+		return nil
+	}
+
+	for f := range t.Before.FilesBelow(l.ID(), folder, "") {
+		if _, isPresent := f.Present(); isPresent && strings.HasPrefix(f.Path, folder) {
+			return nil
+		}
+	}
+	return Warning(t.T("there is no file in %s yet; the folder's name must match exactly, including case", library+"/"+folder))
 }
 
 // writersOf describes who can change the files in a folder of a library.

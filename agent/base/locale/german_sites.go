@@ -10,6 +10,8 @@ func germanSites() map[string]string {
 			"auch jede künftige; dort schreiben können: %s",
 		"their scripts can act as any user of what shares its host: %s": "deren Skripte können als jeder Benutzer dessen handeln, was " +
 			"denselben Host nutzt: %s",
+		"there is no file in %s yet; the folder's name must match exactly, including case": "" +
+			"in %s liegt noch keine Datei; der Name des Ordners muss genau stimmen, auch in Groß- und Kleinschreibung",
 		"it shares its host with nothing else": "sie teilt ihren Host mit nichts anderem",
 
 		"everyone who can write the library's folder on a node": "alle, die auf einem Knoten in den Ordner der Bibliothek schreiben können",

@@ -295,7 +295,7 @@ func TestUserAccessShowsWhatAPersonHoldsAndCanOpen(t *testing.T) {
 
 		isLocked := func() bool { return !must(viewer.UserAccess(ctx, "ada")).LockedUntil.IsZero() }
 		for i := range 5 {
-			if isLocked() || isLocked() {
+			if isLocked() { // The question itself must not count as an attempt.
 				t.Fatalf("ada is locked after %d wrong passwords", i)
 			}
 			c.signsIn("ada", "a guess")

@@ -28,7 +28,7 @@ func (t Trust) Equal(other Trust) bool {
 // Handshake starts TLS on conn. cfg must have ServerName and Time. It returns the verified chains, and leaves conn open after an error.
 func (t Trust) Handshake(ctx context.Context, conn net.Conn, cfg *tls.Config) (_ *tls.Conn, chains [][]*x509.Certificate, _ error) {
 	own := cfg.Clone()
-	own.InsecureSkipVerify = true // VerifyConnection replaces the standard check, which always insists on the name.
+	own.InsecureSkipVerify = true //nolint:gosec // VerifyConnection replaces the standard check, which always insists on the name.
 	own.VerifyConnection = func(state tls.ConnectionState) (err error) {
 		chains, err = t.verify(state.PeerCertificates, cfg)
 		if err != nil {

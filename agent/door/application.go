@@ -35,7 +35,7 @@ type ApplicationSettings struct {
 	Answer      []HeaderChange // changes to response headers
 
 	DocumentHosts map[string]string // further hosts, each with the path of its only document; see read_ownhost.go
-	ServesFiles   bool              // its engine is a library, in which a folder's address is also that of its index file
+	IndexFile     string            // if its engine is a library: the file that is also served at its folder's address
 	RedirectRoot  bool              // / at its hosts redirects to its path, unless another application has the whole host
 
 	prefix string        // prefix of the application's document keys

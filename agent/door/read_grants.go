@@ -15,7 +15,6 @@ import (
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/signin"
-	"github.com/ushercluster/usher/agent/engine/static"
 )
 
 // If an application has grants, the entry door authorizes every request, on both the fast and the slow path. The owner trusts that
@@ -184,8 +183,8 @@ func (r *request) readAccess() bool {
 	r.access.Path = r.grantKey(slashed, plain)
 
 	// A grant for the index file must protect it under both of its addresses.
-	if r.set.Application.ServesFiles && r.set.Grants != nil && bytes.HasSuffix(r.access.Path, []byte("/")) {
-		index := grant.Request{Path: slices.Concat(r.access.Path, []byte(static.IndexFile))}
+	if r.set.Application.IndexFile != "" && r.set.Grants != nil && bytes.HasSuffix(r.access.Path, []byte("/")) {
+		index := grant.Request{Path: slices.Concat(r.access.Path, []byte(r.set.Application.IndexFile))}
 		if r.set.Grants.Reserves(&index) {
 			r.access.Path = index.Path
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/engine/static"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/placement"
@@ -84,8 +85,9 @@ func applicationAddresses(v fsm.View, a *fsm.Application) door.ApplicationSettin
 		Name: a.Name, Hosts: a.Hosts, StripPrefix: fsm.DoorStripPrefix.In(v), DocumentHosts: documentHosts(a),
 		RedirectRoot: fsm.DoorRedirectRoot.In(v),
 	}
-	library, _ := a.Library()
-	out.ServesFiles = library != ""
+	if library, _ := a.Library(); library != "" {
+		out.IndexFile = static.IndexFile
+	}
 	if a.HasAnyHost() {
 		out.NamedHosts = v.NamedHosts()
 	}

@@ -210,5 +210,5 @@ func writesWarning(v fsm.View, key string, d inventory.Document) api.Warning {
 	text := fmt.Sprintf("app %s has written files or bookmarks that are not replicated; node %s keeps the files for a week", d.Name, node)
 	return overview.NewWarning(api.WarnAppWrites, about, text,
 		"add the line data: true to its usher-app.yaml and upload those that it needs to app-data, or add data: false if they "+
-			"are disposable; usher app log lists them, also those in HOME, which is never replicated")
+			"are disposable; usher app log lists them, also those in HOME, which is never replicated: save those in USHER_APP_DATA instead")
 }

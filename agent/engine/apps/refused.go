@@ -26,7 +26,7 @@ var deniedPath = regexp.MustCompile("(?i)" + strings.Join([]string{
 	// Python, data.table, Node.js and the launchers
 	`permission denied(?::|, \w+) (?:'[^']*' -> )?'([^']+)'`,
 	// R, fs, DuckDB, Arrow and coreutils
-	`(?:cannot|failed to|error) (?:open|creat|copy|mov|renam|mak|touch)[a-z ]*(?:'[^']*' to )?['"‘]([^'"’]+)['"’].*permission denied`,
+	`(?:cannot|failed to|error) (?:open|creat|copy|mov|remov|renam|mak|touch)[a-z ]*(?:'[^']*' to )?['"‘]([^'"’]+)['"’].*permission denied`,
 	// R's file.copy, the shell and Go
 	`(?:copying .* to|cannot create|open|mkdir) ([^'":]+): permission denied`,
 	// diskcache, which Dash uses

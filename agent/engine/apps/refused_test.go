@@ -20,6 +20,7 @@ func TestOnlyADeniedPathInTheCopyIsARefusedWrite(t *testing.T) {
 		"PermissionError: [Errno 13] Permission denied: '/tmp/a' -> './b'":                                   "b",
 		`Warning in file(file, "a") : cannot open file 'rows.csv': Permission denied`:                        "rows.csv",
 		"  cannot open compressed file 'a.rds', probable reason 'Permission denied'":                         "a.rds",
+		"  cannot remove file 'd.csv', reason 'Permission denied'":                                           "d.csv",
 		"  cannot create dir 'out', reason 'Permission denied'":                                              "out",
 		"  cannot rename file '/tmp/a' to 'b', reason 'Permission denied'":                                   "b",
 		"  problem copying /tmp/0.txt to out/0.txt: Permission denied":                                       "out/0.txt",

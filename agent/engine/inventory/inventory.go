@@ -148,7 +148,10 @@ func (s *Snapshot) Documents(v fsm.View) map[string]Document {
 			if l.Version != "" && !slices.Contains(d.Versions, l.Version) {
 				d.Versions = append(d.Versions, l.Version)
 			}
-			if l.Error != "" && l.Error != l.Refused { // The app still serves.
+			if l.Error == l.Refused { // The app still serves.
+				l.Error = ""
+			}
+			if l.Error != "" {
 				d.Error, d.FailedOn = l.Error, id.Node()
 			}
 			if l.Discards && d.Refused == "" {

@@ -23,7 +23,9 @@ func TestLosingARoleOrGroupNamesTheTokensThatKeepIt(t *testing.T) {
 		promote()
 		admin, err := client.CreateToken(ctx, api.TokenSpec{Name: "eve", Role: "admin"})
 		testkit.OK(t, err)
-		program, err := client.CreateUserToken(ctx, api.UserTokenSpec{User: "eve", Groups: []string{"staff"}, Application: "wiki"})
+		// A token in her own name would lose the group, but one that she has made for another name keeps it.
+		asEve := (&leaverCluster{teamCluster: c}).clientWith(admin.Secret)
+		program, err := asEve.CreateUserToken(ctx, api.UserTokenSpec{User: "export", Groups: []string{"staff"}, Application: "wiki"})
 		testkit.OK(t, err)
 		revokesAdmin, revokesProgram := "usher token revoke "+admin.ID, "usher user-token revoke "+program.ID
 

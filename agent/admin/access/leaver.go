@@ -48,6 +48,10 @@ func (l Leaver) Removal(scope RemovalScope) (cmd *fsm.RemoveUser, effects []stri
 	for _, entry := range cmd.Roles {
 		effects = append(effects, l.T("removing user %s drops %s from sign_in.roles", l.Name, entry))
 	}
+	if len(effects) > 0 {
+		effects = append(effects, l.T("a later user %s does not get this access, unless you run usher user remove --keep-access", l.Name))
+	}
+
 	if scope.Tokens {
 		effects = append(effects, l.revoke(cmd, l.ending(held.Tokens, scope.AllTokens))...)
 	}

@@ -120,9 +120,6 @@ func removeUser(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	scope := RemovalScope{Grants: !keepAccess, Roles: !keepAccess, Tokens: true, AllTokens: allTokens}
 	remove, effects := LeaverOf(c, before, name).Removal(scope)
 	remove.If, remove.KeepRole = c.Condition.Match, keepAccess
-	if len(remove.Grantees)+len(remove.Roles) > 0 {
-		effects = append(effects, c.Locale().T("a later user %s does not get this access, unless you remove this one with --keep-access", name))
-	}
 
 	// If the preview fails, the state machine rejects the command too, or returns the result of a repeated request.
 	if after, err := before.Preview(remove); err == nil {

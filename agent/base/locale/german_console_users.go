@@ -70,8 +70,8 @@ func germanConsoleUsers() map[string]string {
 			"ein Beitritts-Token (erstellt von %s) lässt weiter Rechner zu; falls %s es besitzt, widerrufen Sie es mit usher join-token revoke %s",
 		"the token %s for programs of %s loses the group %s, and cannot get it back": "" +
 			"das Token %s für Programme von %s verliert die Gruppe %s und kann sie nicht zurückerhalten",
-		"a later user %s does not get this access, unless you remove this one with --keep-access": "" +
-			"ein späterer Benutzer %s erhält diesen Zugriff nur, wenn Sie diesen mit --keep-access entfernen",
+		"a later user %s does not get this access, unless you run usher user remove --keep-access": "" +
+			"ein späterer Benutzer %s erhält diesen Zugriff nur, wenn Sie usher user remove --keep-access ausführen",
 		"rule %s has the name %s, and would apply to a later user of that name": "die Regel %s nennt %s und gälte für einen späteren Namensvetter",
 		"the API token %s (%s) was only for app %s, and is revoked":             "das API-Token %s (%s) galt nur für die App %s und ist widerrufen",
 		"the API tokens that were only for app %s are revoked, except yours": "" +

@@ -414,7 +414,7 @@ func (c *Client) Upload(ctx context.Context, library string, body io.Reader, siz
 	return out, c.decode(resp, &out)
 }
 
-// HeaderRestore, with any value, says that a change brings files back. An app that it creates is then not made read-only like a new one.
+// HeaderRestore says, with any value, that a change brings files back. An app that it creates is then not made read-only like a new one.
 const HeaderRestore = "X-Usher-Restore"
 
 type restoreKey struct{}

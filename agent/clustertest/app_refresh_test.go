@@ -175,6 +175,9 @@ func (s *refreshCluster) program(ctx context.Context, t *testing.T, host *memnet
 			t.Errorf("a process of the code %s that began with %q now has %q, want it unchanged or live", code, text, now)
 		}
 		io.WriteString(w, now)
+		if code == "saving" {
+			io.WriteString(out, "PermissionError: [Errno 13] Permission denied: 'rows.csv'\n")
+		}
 		if r.URL.Path == "/stream" {
 			http.NewResponseController(w).Flush()
 			<-r.Context().Done()
@@ -274,6 +277,23 @@ func (s *refreshCluster) hasWarning(code string) bool {
 	l, err := s.admin.Warnings(s.T.Context())
 	testkit.OK(s.T, err)
 	return slices.ContainsFunc(l.Items, func(w api.Warning) bool { return w.Code == code })
+}
+
+func TestRefusedWriteDoesNotMakeAnAppStale(t *testing.T) {
+	withRefreshCluster(t, func(t *testing.T, s *refreshCluster) {
+		s.deploy(s.sales, "sales", filesOf("saving", "24h"))
+		s.allServe("saving")
+		time.Sleep(time.Minute)
+		s.equal("app_writes", s.hasWarning(api.WarnAppWrites), true)
+
+		// A failure would raise the warning in the seconds before the nodes serve the new output.
+		s.succeeds(s.sales.RunTask(t.Context(), salesTask))
+		for range 100 {
+			time.Sleep(200 * time.Millisecond)
+			s.equal("app_stale", s.hasWarning(api.WarnAppStale), false)
+		}
+		s.allServe("saving")
+	})
 }
 
 func TestFailedScriptKeepsThePreviousVersionAndRollbackRestoresItsOutput(t *testing.T) {

@@ -41,7 +41,8 @@ type ListedDocument struct {
 
 	Discards bool `json:"discards,omitempty"` // from the engine for apps: the app writes files that it does not get back
 
-	// Refused, with Discards, describes a write that the app's read-only folder has refused. Error has this text too, so Hash covers it.
+	// Refused, with Discards, describes a write that the app's read-only folder has refused. Hash covers it only through Error,
+	// which has this text too, unless a failure takes its place.
 	Refused string `json:"refused,omitempty"`
 
 	Data time.Time `json:"data,omitzero"` // from that engine too: the time of the script's output in Version

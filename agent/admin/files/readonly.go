@@ -42,7 +42,7 @@ func (h *handlers) withReadOnlyMark(c *rest.Call, f appFolder, files []fsm.FileC
 func (h *handlers) publishUploads(
 	c *rest.Call, row *fsm.Library, changes []fsm.FileChange, named, copies []string, report progressFunc,
 ) (api.Published, error) {
-	marks, err := h.readOnlyMarks(c, row, newApps(c, row, changes, copies)...)
+	marks, err := h.readOnlyMarks(c, row, newApps(c, c.Backend().View(), row, changes, copies)...)
 
 	// A full part of a large upload has no room for them.
 	if err == nil && len(marks) > 0 && len(marks)+len(changes) > fsm.MaxPublished {
@@ -61,8 +61,7 @@ func (h *handlers) publishUploads(
 }
 
 // newApps returns the apps that changes create. An app that is moved or restored is not new, and neither is one that brings its mark.
-func newApps(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, copies []string) []string {
-	v := c.Backend().View()
+func newApps(c *rest.Call, v fsm.View, row *fsm.Library, changes []fsm.FileChange, copies []string) []string {
 	isRestore := c.Request.Header.Get(api.HeaderRestore) != ""
 	if row.Name != api.AppsLibrary || isRestore || v.FeatureLevel() < levelNewApps {
 		return nil

@@ -214,9 +214,7 @@ func (s *Server) documents() engine.DocumentList {
 
 		d.Refused = a.refusalReport(time.Now())
 		d.Discards = d.Discards || d.Refused != ""
-		if !strings.Contains(d.Error, d.Refused) { // A failed start names it already.
-			d.Error = strings.TrimPrefix(d.Error+"; "+d.Refused, "; ")
-		}
+		d.Error = withRefusal(d.Error, d.Refused, maxText)
 
 		if a.hasFolder && a.cannotStart(time.Now()) {
 			d.Version = ""

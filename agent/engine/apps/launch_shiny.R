@@ -3,20 +3,40 @@ local({
   file <- commandArgs(TRUE)[[1]]
   port <- commandArgs(TRUE)[[2]]
 
+  # Replaces a method's body with code, in which .(original) stands for the old one. If Shiny has changed, the app starts anyway.
+  rewrite <- function(class, name, code, silent = FALSE) try(silent = silent, {
+    method <- class$public_methods[[name]]
+    body(method) <- do.call(bquote, list(substitute(code), list2env(list(original = body(method)), parent = parent.frame())))
+    class$set("public", name, method, overwrite = TRUE)
+  })
+
   is_read_only <- nzchar(Sys.getenv("USHER_APP_READ_ONLY"))
   if (is_read_only) {
-    # A user can act only once the page has been filled. What the server function and its observers do before that is part of the start.
-    try({
-      begin <- shiny:::ShinySession$public_methods$initialize
-      body(begin) <- bquote({
-        .(body(begin))
-        self$onFlushed(function() self$request$usher.is_loaded <- TRUE)
-      })
-      shiny:::ShinySession$set("public", "initialize", begin, overwrite = TRUE)
+    # An action lasts from an input, an upload or a download until the outputs are sent. Timers run between actions.
+    begin_action <- function(session) {
+      session$request$usher.is_action <- TRUE
+      session$onFlushed(function() session$request$usher.is_action <- FALSE)
+      session$requestFlush()
+    }
+
+    # A user can act only once the page has been filled. Names with a leading dot are the browser's own reports, such as a plot's size.
+    watch_inputs <- function(session) session$onInputReceived(function(data) if (any(grepl("^[^.]", names(data)))) begin_action(session))
+    rewrite(shiny:::ShinySession, "initialize", {
+      .(original)
+      self$onFlushed(function() .(watch_inputs)(self))
     })
+    rewrite(shiny:::ShinySession, "@uploadEnd", {
+      .(begin_action)(self)
+      .(original)
+    })
+    rewrite(shiny:::ShinySession, "handleRequest", {
+      if (startsWith(req$PATH_INFO, "/download/")) .(begin_action)(self)
+      .(original)
+    })
+
     eval(parse("../launch_writes.R"), .BaseNamespaceEnv)(function() {
       session <- shiny::getDefaultReactiveDomain()
-      isTRUE(session$request$usher.is_loaded) && !session$isClosed()
+      isTRUE(session$request$usher.is_action) && !session$isClosed()
     })
   }
 
@@ -33,7 +53,7 @@ local({
         return(callback(file.path(replicated, id)))
       }
       if (is_read_only) {
-        message("bookmark: Permission denied: 'shiny_bookmarks'")
+        message("bookmark: EACCES: Permission denied: 'shiny_bookmarks'")
         stop("The app cannot keep bookmarks. It needs data: true in usher-app.yaml.", call. = FALSE)
       }
       message("usher: a bookmark is saved only on this node, because the app has no writable folder in app-data")
@@ -50,13 +70,9 @@ local({
   shiny::onStop(function() try(for (session in shiny:::appsByToken$values()) try(session$wsClosed())))
 
   # Apps that are written for a laptop call stopApp when a session ends. The engine's check of a session must not stop them.
-  try({
-    closed <- shiny:::ShinySession$public_methods$wsClosed
-    body(closed) <- bquote({
-      if (identical(self$request$HTTP_USER_AGENT, "usher-session-check") && isFALSE(.globals$stopped)) on.exit(.globals$stopped <- FALSE)
-      .(body(closed))
-    })
-    shiny:::ShinySession$set("public", "wsClosed", closed, overwrite = TRUE)
+  rewrite(shiny:::ShinySession, "wsClosed", {
+    if (identical(self$request$HTTP_USER_AGENT, "usher-session-check") && isFALSE(.globals$stopped)) on.exit(.globals$stopped <- FALSE)
+    .(original)
   })
 
   # A file exists while an ExtendedTask runs, so that a planned stop waits for it. Older versions have no such tasks.
@@ -74,13 +90,9 @@ local({
       promises::finally(promises::promise_resolve(result), function() count(-1))
     }
   }
-  try(silent = TRUE, {
-    create <- shiny::ExtendedTask$public_methods$initialize
-    body(create) <- bquote({
-      .(body(create))
-      private$func <- .(reported)(private$func)
-    })
-    shiny::ExtendedTask$set("public", "initialize", create, overwrite = TRUE)
+  rewrite(shiny::ExtendedTask, "initialize", silent = TRUE, {
+    .(original)
+    private$func <- .(reported)(private$func)
   })
 
   if (nzchar(Sys.getenv("USHER_APP_CALLER_SECRET"))) options(shiny.sharedSecret = Sys.getenv("USHER_APP_CALLER_SECRET"))

@@ -3,7 +3,6 @@
 # Evaluate this in the namespace of base, so that the guards count as a part of that package.
 function(is_action) {
   folder <- paste0(normalizePath("."), "/")
-  is_strict <- nzchar(Sys.getenv("USHER_APP_STRICT_WRITES"))
 
   # The engine finds refused writes among the warnings, which R would otherwise hold back until it exits.
   options(warn = max(1, getOption("warn")))
@@ -28,7 +27,7 @@ function(is_action) {
   }
 
   # targets takes the function's arguments, and returns the paths that it tries to write. A call can also fail without such an attempt.
-  guard <- function(name, targets, stops = is_strict) {
+  guard <- function(name, targets, stops = nzchar(Sys.getenv("USHER_APP_STRICT_WRITES"))) {
     original <- baseenv()[[name]]
     guarded <- function(...) {
       done <- withVisible(original(...))
@@ -36,7 +35,7 @@ function(is_action) {
 
       if (length(refused) > 0) {
         path <- if (startsWith(refused[[1]], "/")) refused[[1]] else file.path(getwd(), refused[[1]])
-        cat(name, ": Permission denied: '", path, "'\n", sep = "", file = stderr())
+        cat(name, ": EACCES: Permission denied: '", path, "'\n", sep = "", file = stderr())
         if (stops && is_action()) stop("The app cannot save ", refused[[1]], ". It needs data: true in usher-app.yaml.", call. = FALSE)
       }
       if (done$visible) done$value else invisible(done$value)

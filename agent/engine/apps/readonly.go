@@ -22,7 +22,8 @@ const ReadOnlyFile = ".app-read-only"
 const ReadOnlyContent = "strict\n"
 
 const (
-	dataAdvice   = "add data: true to " + settingsFile + " to keep its files, or data: false if they are disposable"
+	addData      = "add data: true to " + settingsFile
+	dataAdvice   = addData + " to keep its files, or data: false if they are disposable"
 	readOnlyText = "the app's folder is read-only; if the app writes there, " + dataAdvice
 )
 
@@ -47,7 +48,7 @@ func (s *Server) folderMode(v *version) string {
 // needsData reports whether a version can save files beside its code, but could not if it were deployed again without the key data.
 func (s *Server) needsData(v *version) bool {
 	redeployed := &version{settings: v.settings}
-	redeployed.hasReadOnlyFile = true
+	redeployed.Data, redeployed.hasReadOnlyFile = nil, true
 	return !s.isReadOnly(v) && s.isReadOnly(redeployed)
 }
 
@@ -94,8 +95,7 @@ func (s *Server) makeReadOnly(p *process, cmd *exec.Cmd, out *output) error {
 
 // linkCache gives Shiny for R a writable app_cache beside its main file in dir. Without one, it compiles the app's theme for each page.
 func linkCache(p *process, dir string) error {
-	const name = "app_cache"
-	link, target := filepath.Join(dir, filepath.Dir(p.version.File), name), filepath.Join(p.dir, "tmp", name)
+	link, target := filepath.Join(dir, filepath.Dir(p.version.File), shinyCacheDir), filepath.Join(p.dir, "tmp", shinyCacheDir)
 
 	err := os.Rename(link, target) // A deployed cache may have fonts that the node cannot download.
 	if errors.Is(err, fs.ErrNotExist) {

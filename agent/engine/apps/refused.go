@@ -23,8 +23,10 @@ const (
 
 // deniedPath matches the messages for a denied write. The group that has matched is the path.
 var deniedPath = regexp.MustCompile("(?i)" + strings.Join([]string{
-	// Python, data.table, Node.js and the launchers
-	`permission denied(?::|, \w+) (?:'[^']*' -> )?'([^']+)'`,
+	// Python, Node.js and the launchers. Without the error's code, this would also match text that users have entered.
+	`(?:\[errno 13\]|eacces:) permission denied(?::|, \w+) (?:'[^']*' -> )?'([^']+)'`,
+	// data.table
+	`permission denied: '([^']+)'\. (?:failed to open existing|unable to create new) file`,
 	// R, fs, DuckDB, Arrow and coreutils
 	`(?:cannot|failed to|error) (?:open|creat|copy|mov|remov|renam|mak|touch)[a-z ]*(?:'[^']*' to )?['"‘]([^'"’]+)['"’].*permission denied`,
 	// R's file.copy, the shell and Go
@@ -63,7 +65,12 @@ type refusal struct {
 	At   time.Time `json:"at"`
 }
 
-func (r refusal) String() string {
+// report describes r, and says what to add. It returns "" if r is nil.
+func (r *refusal) report() string {
+	if r == nil {
+		return ""
+	}
+
 	target := cmp.Or(r.Path, "a SQLite database")
 	return "the read-only folder has refused a write to " + target + "; " + dataAdvice
 }
@@ -87,7 +94,7 @@ func (s *Server) watchRefusals(p *process, out *output) func(line string) {
 		}
 
 		p.refused.Store(&r)
-		out.note(r.String())
+		out.note(r.report())
 		s.recordRefusal(p.app, r)
 	}
 }
@@ -124,30 +131,32 @@ func (a *app) refusalReport(now time.Time) string {
 	if r == nil || !a.hasCode(r.Code) || now.Sub(r.At) > keepWrittenFor {
 		return ""
 	}
-	return r.String()
+	return r.report()
 }
 
-// refusalReport describes the latest refusal of a process, or returns "".
-func (p *process) refusalReport() string {
-	if r := p.refused.Load(); r != nil {
-		return r.String()
+// withRefusal adds the report of a refusal to an app's failure. Both may be empty. The failure stands alone if it names the line to add
+// already, or if the result would exceed limit bytes. The warning app_writes then still has the report.
+func withRefusal(failure, refused string, limit int) string {
+	both := failure + "; " + refused
+	if failure == "" || refused == "" || strings.Contains(failure, addData) || len(both) > limit {
+		return cmp.Or(failure, refused)
 	}
-	return ""
+	return both
 }
 
 // withAdvice adds what the author can do to the reason why a program did not start. Call it only after the program's last output.
 func (s *Server) withAdvice(p *process, err error) error {
-	if refused := p.refusalReport(); refused != "" {
+	if refused := p.refused.Load().report(); refused != "" {
 		return fmt.Errorf("%w; %s", err, refused)
 	}
 
-	if _, isRejected := errors.AsType[rejectedSession](err); isRejected {
+	if errors.Is(err, errSession) {
 		err = fmt.Errorf("%w; if the app needs a signed-in user, set check_session: false in %s", err, settingsFile)
 	}
 
 	// Some libraries have their own words for a denied write.
 	if s.isReadOnly(p.version) {
-		err = fmt.Errorf("%w; if the app writes to its read-only folder, add data: true to %s", err, settingsFile)
+		err = fmt.Errorf("%w; if the app writes to its read-only folder, %s", err, addData)
 	}
 	return err
 }

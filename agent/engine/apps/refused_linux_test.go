@@ -67,6 +67,74 @@ func TestRealShinyStopsOnlyTheRefusedWritesOfAUsersAction(t *testing.T) {
 	}
 }
 
+// The app is denied a write for each cause of work, and shows whether that has stopped it. Each timer follows the cause that starts it.
+const causesInR = `library(shiny)
+ui <- fluidPage(actionButton("add", "Add"), fileInput("file", "File"), downloadLink("get"), textOutput("out"))
+shinyApp(ui, function(input, output, session) {
+  results <- reactiveVal("filled")
+  note <- function(cause) {
+    stops <- inherits(try(file.create(cause), silent = TRUE), "try-error")
+    results(paste0(isolate(results()), " ", cause, "=", stops))
+  }
+  save <- function(cause) {
+    note(cause)
+    runs <- 0
+    observe({
+      runs <<- runs + 1
+      if (runs == 1) invalidateLater(500) else note(paste0("timer-after-", cause))
+    })
+  }
+  save("start")
+  observeEvent(input$add, save("click"))
+  observeEvent(input$file, save("upload"))
+  observeEvent(session$clientData$url_hash, save("clientdata"), ignoreInit = TRUE)
+  observeEvent(input$remove, file.remove("version"))
+  output$get <- downloadHandler("a.txt", function(file) { save("download"); writeLines("a", file) })
+  output$out <- renderText(results())
+})`
+
+func TestRealShinyTakesInputsUploadsAndDownloadsForActionsButNoTimer(t *testing.T) {
+	testtier.E2E(t, "needs Chromium and Shiny")
+	needProgram(t, "Rscript", "-e", "library(shiny)")
+	r := openRealApp(t, fstest.MapFS{"app.R": {Data: []byte(causesInR)}})
+	tab := r.openTab("filled")
+
+	for _, tt := range []struct{ cause, script, stops string }{
+		{"start", "", "FALSE"},
+		{"click", addButton + ".click()", "TRUE"},
+		{"upload", uploadFile, "TRUE"},
+		{"clientdata", `location.hash = "a"`, "FALSE"},
+		{"download", downloadFile, "TRUE"},
+	} {
+		timer := "timer-after-" + tt.cause
+		r.act(tab, tt.script, timer)
+		r.has(r.eval(tab, pageText), " "+tt.cause+"="+tt.stops, timer+"=FALSE")
+		r.awaitRefusal(timer)
+	}
+
+	r.act(tab, `Shiny.setInputValue("remove", 1)`)
+	r.awaitRefusal("version")
+}
+
+// The API uses a function of plumber without attaching it. An error in its timer would end the process.
+const timerInPlumber = `stopifnot(is.function(pr_set_debug))
+later::later(function() file.create("by-timer"))
+#* @get /
+#* @serializer html
+function() {
+  later::later(function() { file.create("after-request"); file.create("still-running") })
+  paste0("<p>stops=", inherits(try(file.create("in-request"), silent = TRUE), "try-error"))
+}`
+
+func TestRealPlumberStopsOnlyTheRefusedWritesOfARequest(t *testing.T) {
+	testtier.E2E(t, "needs Chromium and plumber")
+	needProgram(t, "Rscript", "-e", "library(plumber)")
+
+	r := openRealApp(t, fstest.MapFS{settingsFile: {Data: []byte("kind: plumber")}, "plumber.R": {Data: []byte(timerInPlumber)}})
+	r.has(r.eval(r.openTab("stops="), pageText), "stops=TRUE")
+	r.awaitRefusal("still-running")
+}
+
 func TestRealReadOnlyShinyCachesItsTheme(t *testing.T) {
 	testtier.E2E(t, "needs Chromium and Shiny")
 	needProgram(t, "Rscript", "-e", "library(shiny)")

@@ -29,6 +29,9 @@ func TestOnlyADeniedPathInTheCopyIsARefusedWrite(t *testing.T) {
 		"PermissionError: [Errno 13] Failed to open local file 'a.pq'. Detail: [errno 13] Permission denied": "a.pq",
 		`PermissionError: [Errno 13] Cache directory "./cache" does not exist and could not be created`:      "cache",
 		"Error in plot.new() : could not open file 'www/a.png'":                                              "www/a.png",
+		"file.copy: EACCES: Permission denied: '$PWD/a'":                                                     "a",
+		"  Permission denied: 'a.csv'. Unable to create new file for writing (it does not exist already).":   "a.csv",
+		"  Permission denied: 'a.csv'. Failed to open existing file for writing.":                            "a.csv",
 		"Error: EACCES: permission denied, open 'a.json'":                                                    "a.json",
 		"mkdir: cannot create directory ‘out’: Permission denied":                                            "out",
 		"sh: 1: cannot create a.txt: Permission denied":                                                      "a.txt",
@@ -43,6 +46,8 @@ func TestOnlyADeniedPathInTheCopyIsARefusedWrite(t *testing.T) {
 		`Error: Failed to fetch row: ERROR: permission denied for table "orders"`:           none,
 		`Failed to connect to database "sales": FATAL: permission denied for database "hr"`: none,
 		"git@git.example: Permission denied (publickey).":                                   none,
+		"searching for Permission denied: 'call now'":                                       none,
+		"Permission denied: 'call now'":                                                     none,
 		"user 'ada': permission denied":                                                     none,
 		"permission denied":                                                                 none,
 	} {
@@ -59,7 +64,7 @@ func TestOnlyADeniedPathInTheCopyIsARefusedWrite(t *testing.T) {
 
 // deny makes app a print that it was denied a write to a file in its folder.
 func (w *testServer) deny(name string) {
-	w.get("ada", "/a/print?line="+url.QueryEscape("Permission denied: '$PWD/"+name+"'"))
+	w.get("ada", "/a/print?line="+url.QueryEscape("[Errno 13] Permission denied: '$PWD/"+name+"'"))
 	w.wait(time.Second)
 }
 
@@ -120,23 +125,74 @@ func TestDeploymentThatFailsOnARefusedWriteAdvisesOnlyTheKeyData(t *testing.T) {
 	}
 }
 
+func TestFailureBesideARefusalNamesTheLineOnceAndCutsNothingOff(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
+		w.deploy("a/main", "one", "a/"+ReadOnlyFile, "")
+		refused := (&refusal{Path: strings.Repeat("a", maxRefusedPath)}).report()
+		wantError := func(end string) {
+			w.Helper()
+			w.has(w.api("GET", "documents", ""), end+`","discards":true,"refused":"`+refused+`"`)
+		}
+
+		w.deny(strings.Repeat("a", maxRefusedPath))
+		w.get("ada", "/a/crash")
+		w.wait(time.Second)
+		wantError("segmentation fault; " + refused)
+
+		w.write("a/main", "exits")
+		w.has(w.try("a", "1"), "failed")
+		wantError("exit status 1; if the app writes to its read-only folder, " + addData)
+	})
+
+	long := strings.Repeat("a", 290)
+	for _, tt := range [][3]string{{"", "", ""}, {"failed", "", "failed"}, {"", "refused", "refused"}, {long, "refused a write", long}} {
+		if got := withRefusal(tt[0], tt[1], 300); got != tt[2] {
+			t.Errorf("the failure %q with the refusal %q is %q, want %q", tt[0], tt[1], got, tt[2])
+		}
+	}
+}
+
 func TestAppNeedsTheKeyDataIfItHasSavedAndWouldBecomeReadOnly(t *testing.T) {
 	write := func(w *testServer) { w.get("ada", "/a/write?name=rows.csv") }
 	bookmark := func(w *testServer) {
 		testkit.OK(w, os.MkdirAll(filepath.Join(w.o.StateDir, bookmarksDir, "a", "1"), 0o700))
 	}
+	writeAndRestart := func(w *testServer) {
+		write(w)
+		w.stop()
+		w.open()
+		w.wait(5 * time.Second)
+	}
+	writeAndCorrect := func(w *testServer) {
+		writeAndRestart(w)
+		write(w)
+		page := w.socket("ada", "a") // It keeps the process that has written.
+		w.write("a/main", "two")
+		w.has(w.try("a", "1"), "ready")
+		w.echo(page)
+	}
+	cacheTheme := func(w *testServer) {
+		w.get("ada", "/a/write?name=app_cache/sass/theme")
+		w.has(w.get("ada", "/a/file?name=app_cache/sass/theme"), "written")
+	}
+	disposable := []string{"a/" + settingsFile, "data: false", "a/" + ReadOnlyFile, ""}
 
 	for name, tt := range map[string]struct {
 		files []string
 		use   func(*testServer)
 		want  bool
 	}{
-		"a file":            {nil, write, true},
-		"a bookmark":        {nil, bookmark, true},
-		"no save":           {nil, func(w *testServer) { w.get("ada", "/a/") }, false},
-		"disposable":        {[]string{"a/" + settingsFile, "data: false"}, bookmark, false},
-		"read-only already": {[]string{"a/" + ReadOnlyFile, ""}, bookmark, false},
-		"never read-only":   {[]string{"a/" + settingsFile, "kind: rmarkdown", "a/index.Rmd", ""}, bookmark, false},
+		"a file":                       {nil, write, true},
+		"a bookmark":                   {nil, bookmark, true},
+		"no save":                      {nil, func(w *testServer) { w.get("ada", "/a/") }, false},
+		"only Shiny's theme":           {[]string{"a/app_cache/sass/earlier", ""}, cacheTheme, false},
+		"disposable, a file":           {disposable, write, true},
+		"disposable, a bookmark":       {disposable, bookmark, true},
+		"disposable, before a restart": {disposable, writeAndRestart, true},
+		"disposable, by earlier code":  {disposable, writeAndCorrect, false},
+		"disposable, no save":          {disposable, func(w *testServer) { w.get("ada", "/a/") }, false},
+		"read-only already":            {[]string{"a/" + ReadOnlyFile, ""}, bookmark, false},
+		"never read-only":              {[]string{"a/" + settingsFile, "kind: rmarkdown", "a/index.Rmd", ""}, bookmark, false},
 	} {
 		withTestServer(t, func(w *testServer) {
 			w.deploy(append(tt.files, "a/main", "one")...)

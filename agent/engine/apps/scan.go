@@ -302,7 +302,7 @@ func (c *scanner) sweep() {
 	c.locked(func() {
 		for _, a := range c.apps {
 			for _, v := range a.allVersions() {
-				needed[v.dir], needed[v.dir+failedSuffix] = true, true
+				needed[v.dir], needed[v.dir+failedSuffix], needed[c.discardedMark(a.name, v)] = true, true, true
 			}
 			for _, p := range a.processes {
 				needed[p.version.dir] = needed[p.version.dir] || p.version.static
@@ -312,7 +312,9 @@ func (c *scanner) sweep() {
 			needed[c.refusalFile(a)] = true
 		}
 	})
-	for _, dir := range slices.Concat(c.stored(versionsDir), c.stored(logsDir), c.stored(homesDir), c.stored(refusedDir)) {
+
+	stored := slices.Concat(c.stored(versionsDir), c.stored(logsDir), c.stored(homesDir), c.stored(refusedDir), c.stored(discardedDir))
+	for _, dir := range stored {
 		if !needed[dir] {
 			c.remove(dir)
 		}

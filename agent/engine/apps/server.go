@@ -162,13 +162,11 @@ func (s *Server) prepare() (err error) {
 		s.keepWritten(filepath.Join(o.StateDir, processesDir, e.Name()))
 	}
 	s.remove(filepath.Join(o.StateDir, processesDir))
-	return errors.Join(
-		os.MkdirAll(filepath.Join(o.StateDir, processesDir), 0o700),
-		os.MkdirAll(filepath.Join(o.StateDir, versionsDir), 0o700),
-		os.MkdirAll(filepath.Join(o.StateDir, logsDir), 0o700),
-		os.MkdirAll(filepath.Join(o.StateDir, homesDir), 0o700),
-		os.MkdirAll(filepath.Join(o.StateDir, refusedDir), 0o700),
-	)
+
+	for _, dir := range []string{processesDir, versionsDir, logsDir, homesDir, refusedDir, discardedDir} {
+		err = errors.Join(err, os.MkdirAll(filepath.Join(o.StateDir, dir), 0o700))
+	}
+	return err
 }
 
 // unlock makes a tree removable. Apps can leave read-only directories, for example by unpacking an archive.

@@ -35,9 +35,6 @@ const (
 // errSession marks an explicit error of the app. Any other error only means that the check has no result.
 var errSession = errors.New("a session fails")
 
-// rejectedSession is the error of a version that the check keeps from replacing another one.
-type rejectedSession struct{ error }
-
 // awaitSession is like awaitReady, but also fails if a session fails in p and not in the version that p would replace.
 func (s *Server) awaitSession(ctx context.Context, p *process) error {
 	if err := s.awaitReady(ctx, p); err != nil {
@@ -67,7 +64,7 @@ func (s *Server) awaitSession(ctx context.Context, p *process) error {
 	// The engine's own retries must not let a rejected version in merely because the working one has a bad moment.
 	case rejected && !tried, failed && s.previousWorks(ctx, p, hasData):
 		s.noteSession(v, true)
-		return rejectedSession{err}
+		return err
 	case failed:
 		warning = err.Error() + "; it is deployed anyway, because there is no working version to keep"
 	default:

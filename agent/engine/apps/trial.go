@@ -49,10 +49,10 @@ func (s *Server) postTrial(r *http.Request) any {
 	}
 	var files []file
 	var written []string
-	var hasBookmarks bool
+	var needsData bool
 	if req.ID == "" && CheckName(req.Document) == nil {
 		files, _ = listFiles(filepath.Join(s.o.Dir, req.Document)) // The scanner meets the same error, and reports it.
-		written, hasBookmarks = s.writtenFolders(req.Document), s.hasBookmarks(req.Document)
+		written, needsData = s.savedFiles(req.Document)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,9 +63,7 @@ func (s *Server) postTrial(r *http.Request) any {
 	}
 	if req.ID == "" {
 		result := a.knownResult(files)
-		result.Written = written
-		hasSaved := len(written) > 0 || hasBookmarks && !a.hasFolder
-		result.NeedsData = hasSaved && a.candidate() != nil && s.needsData(a.candidate())
+		result.Written, result.NeedsData = written, needsData
 		return result
 	}
 	if i := slices.IndexFunc(a.trials, func(t *trial) bool { return t.id == req.ID }); i >= 0 {
@@ -152,7 +150,7 @@ func (s *Server) advanceTrials(a *app) {
 		switch p := t.process; {
 		case t.State != api.TrialStarting, p != nil && !p.ready && p.ended == nil:
 		case p != nil && p.ready:
-			t.State, t.Detail, t.Warning = api.TrialReady, cmp.Or(p.kept, p.refusalReport(), p.version.liveLimit()), p.warning
+			t.State, t.Detail, t.Warning = api.TrialReady, cmp.Or(p.kept, p.refused.Load().report(), p.version.liveLimit()), p.warning
 			t.Folder = s.folderMode(p.version)
 		case p != nil && !errors.Is(p.ended, errUnused):
 			t.State, t.Detail = api.TrialFailed, oneLine(p.ended.Error(), maxLine)

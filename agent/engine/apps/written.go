@@ -33,12 +33,17 @@ const (
 	copiedFile  = "copied.json"
 )
 
-const plotsFile = "Rplots.pdf"
+// What R writes by itself. A read-only copy has a substitute for each.
+const (
+	plotsFile     = "Rplots.pdf" // for any plot without a device
+	shinyCacheDir = "app_cache"  // for Shiny's compiled themes
+)
 
 const homeText = "HOME is not replicated; with data: true in " + settingsFile + ", save these in USHER_APP_DATA instead: "
 
 const (
-	writtenDir      = "app-written" // in Options.StateDir; it has APP/TIME-PROCESS/PATH
+	writtenDir      = "app-written"   // in Options.StateDir; it has APP/TIME-PROCESS/PATH
+	discardedDir    = "app-discarded" // in Options.StateDir; see discardedMark
 	writtenLayout   = "2006-01-02T15.04.05Z"
 	keepWrittenFor  = 7 * 24 * time.Hour
 	maxWrittenBytes = 1 << 30 // per app, besides the latest set
@@ -223,7 +228,8 @@ func writtenIn(dir string) (c copied, written []string) {
 	}
 
 	for _, f := range files {
-		if c.Files[f.path] != stampOf(f) && f.path != plotsFile { // R writes that for any plot without a device.
+		isByproduct := f.path == plotsFile || strings.Contains("/"+filepath.ToSlash(f.path), "/"+shinyCacheDir+"/sass/")
+		if c.Files[f.path] != stampOf(f) && !isByproduct {
 			written = append(written, f.path)
 		}
 	}
@@ -251,31 +257,46 @@ func (s *Server) keepWritten(dir string) (written []string, to string) {
 	return written, to
 }
 
-// writtenFolders returns the folders with files that an app has saved, and would not find once it has data: true. For a running process,
-// it gives the pattern of the folder that keepWritten will create. It returns nil if the app has that line already.
-func (s *Server) writtenFolders(name string) (folders []string) {
+// savedFiles returns the folders with files that an app has saved, and would not find once it has data: true. For a running process,
+// it gives the pattern of the folder that keepWritten will create. needsData is engine.Trial.NeedsData. It returns nothing if the app has
+// that line already.
+func (s *Server) savedFiles(name string) (folders []string, needsData bool) {
 	var running []*process
 	var v *version
+	var hasFolder bool
 	s.locked(func() {
 		if a := s.apps[name]; a != nil {
-			v = a.candidate()
+			v, hasFolder = a.candidate(), a.hasFolder
 			running = slices.Clone(a.launched)
 		}
 	})
 	if v == nil || v.keepsData() {
-		return nil
+		return nil, false
 	}
+
 	all := filepath.Join(s.o.StateDir, writtenDir, name)
 	sets, _ := os.ReadDir(all) // The directory may not exist.
 	for _, set := range sets {
 		folders = append(folders, filepath.Join(all, set.Name()))
 	}
+
+	// Disposable files count only against the code that wrote them, so that an author who has moved the writes can drop data: false.
+	discards := isDir(s.discardedMark(name, v))
 	for _, p := range running {
 		if c, written := writtenIn(p.dir); len(written) > 0 && !c.Disposable {
 			folders = append(folders, filepath.Join(all, "*-"+filepath.Base(p.dir)))
+		} else if len(written) > 0 && p.version.codeID() == v.codeID() {
+			discards = true
 		}
 	}
-	return folders
+
+	hasSaved := len(folders) > 0 || discards || !hasFolder && s.hasBookmarks(name)
+	return folders, hasSaved && s.needsData(v)
+}
+
+// discardedMark returns the name of an empty directory that exists once a version's code has written files that were discarded.
+func (s *Server) discardedMark(app string, v *version) string {
+	return filepath.Join(s.o.StateDir, discardedDir, v.codeID()+"-"+app)
 }
 
 // limitWritten deletes the oldest sets of an app's written files beyond maxWrittenBytes.
@@ -304,6 +325,7 @@ func (s *Server) noteWritten(p *process, out *output, log zerolog.Logger) {
 		s.locked(func() { p.app.wrote = true })
 	case len(written) > 0:
 		out.note(oneLine("discarding what the process wrote into its copy of the app: "+strings.Join(written, ", "), maxLine))
+		_ = os.Mkdir(s.discardedMark(p.app.name, p.version), 0o700) // After an error, a deployment may drop data: false.
 	}
 }
 

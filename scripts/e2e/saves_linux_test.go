@@ -156,6 +156,11 @@ func (s *saver) tryEachValueOfData() {
 		s.click("found 0 files")
 		s.click(s.foundAll(), s.app.ways()...)
 		s.until("app_writes has ended", func() bool { return s.warning() == "" })
+
+		err := s.tryToDeploy("")
+		if !strings.Contains(fmt.Sprint(err), "nothing was deployed") {
+			s.Fatalf("dropping %s returns %v, want a refusal", line, err)
+		}
 	}
 
 	s.write("version", "2")
@@ -180,9 +185,11 @@ func (s *saver) write(name, text string) {
 	testkit.OK(s, os.WriteFile(filepath.Join(s.folder(), name), []byte(text), 0o600))
 }
 
-func (s *saver) deploy(line string) {
+func (s *saver) deploy(line string) { testkit.OK(s, s.tryToDeploy(line)) }
+
+func (s *saver) tryToDeploy(line string) error {
 	s.write("usher-app.yaml", fmt.Sprintf("kind: %s\nfile: %s\n%s\n", s.app.kind, s.app.file, line))
-	testkit.OK(s, s.usher(s.T, "app", "deploy", s.folder(), "--yes"))
+	return s.usher(s.T, "app", "deploy", s.folder(), "--yes")
 }
 
 // click opens the app, and saves in the given ways. The page must then show want, and no other result.

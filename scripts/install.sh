@@ -287,8 +287,18 @@ install_unit() {
   systemd_here || say "systemd does not manage this installation, so the unit is unused; provision.sh starts the agent directly"
 }
 
+# recommend_start says how to start the service. A node that was started by hand must be kept, not created again.
 recommend_start() {
-  printf 'next: run "sudo usher init --start" on the first machine, and "sudo usher join --start ADDRESS" on the others\n' >&2
+  local by_hand
+  by_hand=$(getent passwd "${SUDO_USER:-root}" | cut -d: -f6)/.local/share/usher || true
+  if has_identity; then
+    systemd_here && ! systemctl --quiet is-enabled usher.service || return 0
+    printf 'next: this machine is a node already; stop its agent if you started that by hand, and run "sudo usher service start"\n' >&2
+  elif [ -e "$by_hand/node.crt" ]; then
+    printf 'next: move the node in %s to the service; see docs/reference/install.md#from-a-shell-to-the-service\n' "$by_hand" >&2
+  else
+    printf 'next: run "sudo usher init --start" on the first machine, and "sudo usher join --start ADDRESS" on the others\n' >&2
+  fi
 }
 
 # complete_package does the setup that a package cannot ship as files. The package's post-install script runs it.
@@ -307,7 +317,7 @@ complete_package() {
   fi
   if agent_runs; then
     restart_later
-  elif ! has_identity; then
+  else
     recommend_start
   fi
 }
@@ -332,7 +342,7 @@ install_all() {
   install_unit
   if [ "$changed" = yes ] && agent_runs; then
     restart_later
-  elif ! has_identity && systemd_here; then
+  elif systemd_here; then
     recommend_start
   elif ! has_identity; then
     printf 'next: run "%s first" on the first machine, and "provision.sh join" on the others\n' "$here/provision.sh" >&2

@@ -505,7 +505,7 @@ func (n documentNames) has(file string) bool {
 // replica that did not respond, and that may therefore have the missing content.
 func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Content,
 ) (missing map[fsm.Content]bool, silent []peer.ID, err error) {
-	r, err := l.replicaOf(library)
+	r, err := l.awaitReplica(ctx, library)
 	if err != nil {
 		return nil, nil, err
 	}

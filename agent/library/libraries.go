@@ -2,6 +2,7 @@ package library
 
 import (
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -80,15 +81,8 @@ func Open(cfg Config) (*Libraries, error) {
 		cfg: cfg, client: newClient(cfg.Dial), metrics: newMetrics(cfg.Registerer), openFolder: folder.Open,
 		replicas: map[uint64]*replica{}, disks: map[uint64]folder.Disk{}, adopt: map[uint64]bool{},
 	}
-	b, err := os.ReadFile(cfg.Memory)
-	if errors.Is(err, fs.ErrNotExist) {
-		return l, nil
-	}
-	var disks map[uint64][]byte
-	if err == nil {
-		err = json.Unmarshal(b, &disks)
-	}
-	if err != nil {
+	disks, err := readMemory(cfg.Memory)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		cfg.Node.Log.Warn().Err(err).Str("file", cfg.Memory).Msg("cannot read the list of this node's library folders; " +
 			"an unmounted disk will not be detected until the next start")
 	}
@@ -98,6 +92,22 @@ func Open(cfg Config) (*Libraries, error) {
 		}
 	}
 	return l, nil
+}
+
+// readMemory returns the disk IDs in the file Config.Memory, by library ID.
+func readMemory(path string) (disks map[uint64][]byte, err error) {
+	b, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(b, &disks)
+	}
+	return disks, err
+}
+
+// IsRemembered reports whether dir is a folder that a node used when it last ran. memory is the path of its Config.Memory.
+func IsRemembered(memory, dir string) bool {
+	disks, _ := readMemory(memory) // A node that remembers nothing accepts an empty folder, and fetches the files.
+	id, disk, ok := folder.DiskOf(dir)
+	return ok && disk == hex.EncodeToString(disks[id])
 }
 
 // remember durably records the disk ID of a library's folder. A zero disk deletes the entry.
@@ -269,16 +279,18 @@ func (l *Libraries) replicaOf(id uint64) (*replica, error) {
 	l.mu.Lock()
 	r := l.replicas[id]
 	l.mu.Unlock()
-	if r == nil {
+
+	switch {
+	case r == nil && l.shouldCarry(id):
+		return nil, ErrOpening
+	case r == nil:
 		return nil, ErrNotHere
+	case r.folder.Load() != nil:
+		return r, nil
+	case r.isAwaited():
+		return nil, ErrOpening
 	}
-	if r.folder.Load() == nil {
-		if why := r.problem(); why != "" {
-			return nil, fmt.Errorf("%w: %s", ErrNotHere, why)
-		}
-		return nil, fmt.Errorf("%w yet", ErrNotHere)
-	}
-	return r, nil
+	return nil, fmt.Errorf("%w: %s", ErrNotHere, r.problem())
 }
 
 // Check returns an error that wraps ErrNotHere unless this node's replica of a library is open.

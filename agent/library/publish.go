@@ -53,7 +53,7 @@ type Progress struct {
 // Upload stores content for a publication, which must follow within a day. size is the expected size in bytes, or -1 if it is
 // unknown.
 func (l *Libraries) Upload(library uint64, from io.Reader, size int64) (fsm.Content, int64, error) {
-	r, err := l.replicaOf(library)
+	r, err := l.awaitReplica(context.Background(), library)
 	if err != nil {
 		return fsm.Content{}, 0, err
 	}
@@ -90,7 +90,7 @@ func (r *replica) protect(id content.ID) {
 
 // Open opens the given content. It first downloads the content if this node lacks it, as it may for a past version.
 func (l *Libraries) Open(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error) {
-	r, err := l.replicaOf(library)
+	r, err := l.awaitReplica(ctx, library)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +123,7 @@ type Commit func(context.Context, fsm.Publication) (fsm.Result, error)
 func (l *Libraries) Publish(ctx context.Context, library uint64, changes []fsm.FileChange, commit Commit,
 	onProgress func(Progress),
 ) (Published, error) {
-	r, err := l.replicaOf(library)
+	r, err := l.awaitReplica(ctx, library)
 	if err != nil {
 		return Published{}, err
 	}

@@ -87,6 +87,9 @@ func filesProblem(c *rest.Call, row *fsm.Library, err error) error {
 	case errors.As(err, &full):
 		return rest.NewProblem(http.StatusInsufficientStorage, api.CodeNoSpace,
 			library.WithCleanAdvice(err, c.Backend().View(), row.ID()).Error(), "")
+	case errors.Is(err, library.ErrOpening):
+		return rest.NewProblem(http.StatusServiceUnavailable, api.CodeUnreachable,
+			"this node is still opening its replica of library "+row.Name, "try again, or use another node")
 	case errors.Is(err, library.ErrNotHere):
 		return rest.NewProblem(http.StatusMisdirectedRequest, api.CodeNotCarrier, err.Error(), replicaAdvice(c.Backend().View(), row))
 	case errors.Is(err, library.ErrNobodyHas):

@@ -263,10 +263,20 @@ func (f *Folder) identify() (takes bool, know indexTrust, err error) {
 
 // Owner returns the Library and Born of the Config with which a folder was claimed. ok is false if it has no readable marker.
 func Owner(dir string) (library uint64, born int64, ok bool) {
-	var m markerFile
+	m, ok := markerIn(dir)
+	return m.ID, m.Born, ok
+}
+
+// DiskOf is like Owner, but returns the folder's Disk, in hexadecimal.
+func DiskOf(dir string) (library uint64, disk string, ok bool) {
+	m, ok := markerIn(dir)
+	return m.ID, m.Disk, ok
+}
+
+func markerIn(dir string) (m markerFile, ok bool) {
 	b, err := durable.ReadFile(filepath.Join(dir, marker), 1<<16)
 	ok = err == nil && json.Unmarshal(b, &m) == nil
-	return m.ID, m.Born, ok
+	return m, ok
 }
 
 func (f *Folder) readMarker() (markerFile, error) {

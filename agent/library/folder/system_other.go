@@ -45,3 +45,6 @@ func (notifier) take(func(dir, base string) string) ([]string, bool) { return ni
 func (notifier) isUnclosed(string) bool { return false }
 
 func (notifier) close() {}
+
+// ShareLike does nothing on this system, which has no default ACLs.
+func ShareLike(_, _ string) error { return nil }

@@ -12,7 +12,8 @@
 #              that, two applications fail, an agent stops, and a node boots without its backup disk
 #   intranet   docs/start/intranet.md, without a CA, and with a fourth machine as the laptop
 #   team       both starting guides in turn with one private root, and then every grant in the guides
-#   readme     README.md, and then the move of its cluster to the service
+#   readme     README.md, and then HTTPS for its cluster
+#   byhand     agents that an ordinary user starts, and their move to the service with a library
 #   tour       docs/start/tour.md; on its own, it needs no package, machines or Chromium
 #
 # A command runs in a terminal on n1, or where its comment says. The test does only what a reader must: it answers the questions,
@@ -632,26 +633,67 @@ run_as_ada() {
   done
 }
 
-# readme runs everything as an ordinary user who has only the binary.
-readme() {
+# become_ada lets an ordinary user run the commands that follow, in her home directory.
+become_ada() {
   local n
-  dev_agents
-  demo
   user=(runuser -u ada -- env -C /home/ada)
   for n in 1 2 3; do
-    expect "n$n has the binary" guest "$n" sh -ec 'useradd -m ada; dpkg-deb -x /root/usher_*.deb /opt; cp /opt/usr/bin/usher /usr/bin'
+    expect "n$n has the user" guest "$n" sh -ec 'useradd -m ada; echo "ada ALL=NOPASSWD: ALL" >/etc/sudoers.d/ada'
   done
-  run_blocks run_as_ada < <(sed -n '/^## Your own cluster/,$p' README.md)
+}
+
+# run_in_checkout is like run_command. The machines have no Go, so the part of a line before && runs here, and they get its result.
+run_in_checkout() {
+  local n
+  if [[ $1 == *'go build'*' && '* ]]; then
+    expect "${1%% && *}" env GOFLAGS="${GOFLAGS:-} -o=$work/usher" sh -c "${1%% && *}"
+    for n in 1 2 3; do cp -r "$work/usher" scripts "$work/n$n/home/ada"; done
+  fi
+  run_command "${1#*go build* && }" "${@:2}"
+}
+
+readme() {
+  dev_agents
+  demo
+  become_ada
+  run_blocks run_in_checkout < <(sed -n '/^## Your own cluster/,$p' README.md)
   run_command 'curl http://wiki.example.com:8080/ # on your own computer'
 
+  step "the README's cluster gets HTTPS, and survives a reboot"
+  run_command 'sudo usher application set wiki --https --private-ca example.com'
+  guest 1 usher cluster ca --doors >"$work/root.crt"
+  reboot_machine 1
+  run_command 'sudo usher status' 'voters 3 of 3 reachable'
+  expect "n1 serves HTTPS" soon curl -fsS --cacert "$work/root.crt" --resolve wiki.example.com:443:10.0.0.1 https://wiki.example.com/
+}
+
+# byhand starts the agents as an ordinary user who has only the binary, and then moves them to the service.
+byhand() {
+  local n as_engine=(setpriv --reuid nobody --regid usher --clear-groups)
+  become_ada
   for n in 1 2 3; do
-    expect "ada may install on n$n" guest "$n" sh -ec 'cp /root/usher_*.deb /home/ada; echo "ada ALL=NOPASSWD: ALL" >/etc/sudoers.d/ada'
+    expect "n$n has the binary" guest "$n" sh -ec 'dpkg-deb -x /root/usher_*.deb /opt; cp /opt/usr/bin/usher /usr/bin; cp /root/*.deb /home/ada'
+  done
+  run_blocks run_as_ada < <(section reference/install 'Start agents by hand')
+  run_command 'usher application add wiki --host wiki.example.com --engine http://127.0.0.1:3000'
+  run_command 'usher library add documents'
+  run_command 'echo north | usher file put - documents/2030/sales.csv'
+  for n in 1 2 3; do expect "n$n has the file" soon guest "$n" test -e /home/ada/.local/share/usher/libraries/documents/2030/sales.csv; done
+
+  guest 3 mount -t tmpfs -o mode=755 disk /srv # another file system
+  for n in 1 2 3; do
     on=$n follow reference/install 'From a shell to the service'
+    expect "the library has moved" shows 'moved library documents to /srv/usher/documents'
     on=$n run_command 'sudo usher status' 'voters 3 of 3 reachable'
+    expect "an engine reads its file" guest "$n" "${as_engine[@]}" grep north /srv/usher/documents/2030/sales.csv
   done
   reboot_machine 1
   run_command 'sudo usher status' 'voters 3 of 3 reachable'
   run_command 'curl http://wiki.example.com:8080/ # on your own computer'
+  run_command 'echo south | sudo usher file put - documents/2030/sales.csv'
+  for n in 1 2 3; do
+    expect "an engine on n$n reads the next version" soon guest "$n" "${as_engine[@]}" grep south /srv/usher/documents/2030/sales.csv
+  done
 }
 
 demo_has_ended() { ! pgrep -g "$demo_group" -r D,R,S >/dev/null; }
@@ -705,7 +747,7 @@ main() {
   work=$(mktemp -d)
   trap 'rm -rf --one-file-system "$work"' EXIT
   [ "${PAGES:-}" = tour ] || prepare_machines "$@"
-  for page in ${PAGES:-guides intranet team readme tour}; do
+  for page in ${PAGES:-guides intranet team readme byhand tour}; do
     step "$page"
     unshare --net --mount "$self" --inside "$work" "$page"
   done

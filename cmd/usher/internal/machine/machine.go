@@ -50,6 +50,7 @@ type Host struct {
 	// Starting the services needs the following.
 	Manage     func(ctx context.Context, verb, unit string) error // applies a verb of systemctl to a service
 	Listen     func(network, address string) (net.Listener, error)
+	LibraryDir string // where the agent keeps libraries, if that directory exists
 	AppsConfig string // the apps engine's file
 	AppsFolder string // the folder that its service serves
 	AppsState  string // that service's state directory
@@ -60,7 +61,7 @@ func NewHost(p *command.Program) *Host {
 	return &Host{
 		Program: p, Node: systemNode{version: p.Build.Version, createAsOwner: pki.CreateAsOwner}, Examiner: systemExaminer{},
 		Manage: manageService, Listen: net.Listen, AppsConfig: appsConfig, AppsFolder: filepath.Join(agent.SharedLibraryDir, api.AppsLibrary),
-		AppsState: "/var/lib/usher-apps",
+		AppsState: "/var/lib/usher-apps", LibraryDir: agent.SharedLibraryDir,
 	}
 }
 

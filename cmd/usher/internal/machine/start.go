@@ -49,7 +49,8 @@ func (h *Host) serviceCommand() *cli.Command {
 	c.Subcommands = append([]*cli.Command{{
 		Name: "start", Usage: "enable and start the service of a machine that is already a node",
 		Description: "Does what --start does for usher init and usher join, but does not wait for a quorum, because other nodes may " +
-			"start later. A running agent is not restarted.",
+			"start later. A running agent is not restarted. Libraries that the node has kept in its data directory move to " +
+			agent.SharedLibraryDir + ".",
 		Flags: []cli.Flag{appsFlag()}, Action: h.serviceStart,
 	}}, c.Subcommands...)
 	return c
@@ -209,6 +210,9 @@ func (s *starter) startUnits(ctx context.Context, g *command.Progress) error {
 			}
 			fmt.Fprintf(s.Stderr, "updated %s\n", e.path)
 		}
+	}
+	if err := s.moveLibraries(ctx, g); err != nil {
+		return err
 	}
 	g.Show("starting the service")
 	if err := s.setOldAppsAside(ctx, g); err != nil {

@@ -297,7 +297,7 @@ func (a *Agent) buildAdmin(r *running) {
 		},
 		TaskRules: projected.TaskRules, RulesLeftEmpty: projected.RulesLeftEmpty,
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
-		SessionsFrom: r.backend.sessionsFrom, LockedFor: r.door.LockedFor,
+		SessionsFrom: r.backend.sessionsFrom, LockedFor: r.door.LockedFor, Locks: r.door.Locks,
 		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,
 		TryEngines: a.tryEngines, Inventory: r.inventory, Engines: a.engines.All, TLSPort: r.ports.TLSPort(), Homes: r.homes,
 		DemoEngine: a.opts.DemoEngine, Notices: n.Notices,

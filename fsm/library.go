@@ -274,18 +274,8 @@ func (v View) FilesSince(library, revision uint64) iter.Seq[*File] {
 	}
 }
 
-func (v View) filesFrom(index string, from []byte) iter.Seq[*File] {
-	return func(yield func(*File) bool) {
-		it, err := v.txn.LowerBound(tableFiles, index, from)
-		if err != nil {
-			panic(err)
-		}
-		for raw := it.Next(); raw != nil; raw = it.Next() {
-			if !yield(raw.(*File)) {
-				return
-			}
-		}
-	}
+func (v View) filesFrom(index string, key []byte) iter.Seq[*File] {
+	return rowsFrom[*File](v.txn, tableFiles, index, key)
 }
 
 func hasPrefix(key, begin []byte) bool {

@@ -385,6 +385,21 @@ func each[T any](txn *memdb.Txn, table string) iter.Seq[T] {
 	return scan[T](txn, table, indexID+"_prefix", []byte(nil))
 }
 
+// rowsFrom iterates over the rows of a table in the order of an index, beginning at a key.
+func rowsFrom[T any](txn *memdb.Txn, table, index string, key []byte) iter.Seq[T] {
+	return func(yield func(T) bool) {
+		it, err := txn.LowerBound(table, index, key)
+		if err != nil {
+			panic(err)
+		}
+		for raw := it.Next(); raw != nil; raw = it.Next() {
+			if !yield(raw.(T)) {
+				return
+			}
+		}
+	}
+}
+
 func scan[T any](txn *memdb.Txn, table, index string, key any) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		it, err := txn.Get(table, index, key)

@@ -209,6 +209,11 @@ func (v View) Seats() iter.Seq[*Seat] { return each[*Seat](v.txn, tableSeats) }
 // Assignment.Free.
 func (v View) Assignments() iter.Seq[*Assignment] { return each[*Assignment](v.txn, tableAssignments) }
 
+// AssignmentsFrom is like Assignments, but skips the seats that sort before a kind and a user's name.
+func (v View) AssignmentsFrom(k SeatKind, user string) iter.Seq[*Assignment] {
+	return rowsFrom[*Assignment](v.txn, tableAssignments, indexID, assignmentKey(k, user, ""))
+}
+
 // Assignment returns a user's named seat or document seat, or nil.
 func (v View) Assignment(k SeatKind, user, document string) *Assignment {
 	return get[*Assignment](v.txn, tableAssignments, assignmentKey(k, user, document))

@@ -7,7 +7,13 @@ import "strings"
 // Rejection messages are hashed and stored, so the text that a released feature level produces can never change. Their
 // unclear phrases are replaced only for display, which needs no feature level. Commands must never call Reword or
 // Error.Error, because that would make the state depend on the replacements.
-func Reword(message string) string { return rewording.Replace(message) }
+func Reword(message string) string {
+	// These begin with a user's name, which the console would capitalize.
+	if strings.HasSuffix(message, " has the seat already") || strings.HasSuffix(message, " has no such seat") {
+		message = "user " + message
+	}
+	return rewording.Replace(message)
+}
 
 // DisplayError returns the text to display for o.Error. It rewords only a reason that the state machine wrote, and leaves
 // users' text and programs' output unchanged. Like Reword, it must never be called by a command.
@@ -76,6 +82,8 @@ var plainPhrases = []string{
 	"write names as they read, and not as browsers encode them: a space in place of",
 	"do not URL-encode names; for example, use a space instead of",
 	": say to whom, by", ": specify who gets access, with",
+	" names nobody: write user:NAME, group:NAME, signed-in or anyone",
+	" is not a user or group; use user:NAME, group:NAME, signed-in (all who have signed in) or anyone (also without a sign-in)",
 	" names nobody: write", " is not a user or group; use",
 	"patterns and groups need fewer", "use patterns and groups to combine some",
 	": name the documents in", ": specify a document pattern of",

@@ -110,8 +110,9 @@ type Config struct {
 	// SessionsFrom returns the first n local sessions from an ID on, and the number of all others. If it is nil, each page of a list
 	// reads all sessions.
 	SessionsFrom func(id string, n int) (page []api.Session, others int)
-	// LockedFor is door.Door.LockedFor. It may be nil.
+	// LockedFor and Locks are those of door.Door. They may be nil.
 	LockedFor func(ctx context.Context, provider, subject string) time.Duration
+	Locks     func(ctx context.Context, provider string, subjects []string) []time.Duration
 	// TurnedAway returns the users who were denied a session at this node's door in the last 24 hours.
 	TurnedAway func() []api.TurnedAway
 	// Inventory holds the document lists of all engines, and Engines returns this node's engines.
@@ -255,7 +256,7 @@ func New(cfg Config) *Server {
 	}
 	accessDeps := access.Deps{
 		Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider,
-		TLSPort: cfg.TLSPort, LockedFor: cfg.LockedFor, SessionsOf: sessionDeps.SessionsOf,
+		TLSPort: cfg.TLSPort, LockedFor: cfg.LockedFor, Locks: cfg.Locks, SessionsOf: sessionDeps.SessionsOf,
 		TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, Files: cfg.Files, NewProviderKey: cfg.NewProviderKey,
 		ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses,
 	}

@@ -5,11 +5,20 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 )
 
 // AppsLibrary is the library whose top-level folders are the apps.
 const AppsLibrary = "apps"
+
+// AppKey returns the key by which sessions, seats, rules and the catalog know an app as a document.
+func AppKey(app string) string { return appKeyPrefix + app }
+
+// AppOfKey returns the app that a document's key names, if it names one.
+func AppOfKey(key string) (app string, ok bool) { return strings.CutPrefix(key, appKeyPrefix) }
+
+const appKeyPrefix = "apps:"
 
 // KeptOutputs is the folder in AppsLibrary that has a folder for each removed app whose script's history was kept.
 const KeptOutputs = ".kept-output/"

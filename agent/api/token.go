@@ -100,7 +100,7 @@ type TokenSpec struct {
 
 // LimitToApp adds an app's files and its document to the scope of the token.
 func (s *TokenSpec) LimitToApp(name string) {
-	s.Documents = append(s.Documents, AppsLibrary+"/"+name+"/*", "apps:"+name)
+	s.Documents = append(s.Documents, AppsLibrary+"/"+name+"/*", AppKey(name))
 }
 
 // TokenRotation is the body of POST /v1/tokens/{id}/rotate.

@@ -28,6 +28,9 @@ type User struct {
 
 	Disabled bool `json:"disabled,omitempty"` // the user cannot sign in, and the user's tokens are suspended
 
+	// LockedUntil is as in UserAccess. It is set only in lists.
+	LockedUntil time.Time `json:"locked_until,omitzero"`
+
 	// NamedIn lists what gives access to this name, as "grant NAME" or "sign_in.roles". It is omitted in lists.
 	NamedIn []string `json:"named_in,omitempty"`
 	// Warnings is set only in the response to a PUT. It names the groups that the user has lost, and the tokens that keep a lost right.

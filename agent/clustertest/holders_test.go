@@ -293,7 +293,15 @@ func TestUserAccessShowsWhatAPersonHoldsAndCanOpen(t *testing.T) {
 		expectText(t, "what a viewer sees", fmt.Sprint(seen.Tokens, seen.Notes), "<nil> [the tokens are withheld")
 		expectText(t, "the page", c.consolePage("people/users/ben", nil), "Role: admin", "/payroll/*", "reserved for others", "pipeline")
 
-		isLocked := func() bool { return !must(viewer.UserAccess(ctx, "ada")).LockedUntil.IsZero() }
+		isLocked := func() bool {
+			locked := !must(viewer.UserAccess(ctx, "ada")).LockedUntil.IsZero()
+			for _, u := range must(viewer.Users(ctx)).Items {
+				if want := locked && u.Name == "ada"; u.LockedUntil.IsZero() == want {
+					t.Errorf("the list says that %s is locked until %v, want a lock: %v", u.Name, u.LockedUntil, want)
+				}
+			}
+			return locked
+		}
 		for i := range 5 {
 			if isLocked() { // The question itself must not count as an attempt.
 				t.Fatalf("ada is locked after %d wrong passwords", i)

@@ -187,6 +187,27 @@ func TestBrokenLinkBetweenFollowersIsReportedUntilItHeals(t *testing.T) {
 	})
 }
 
+func TestFiveVotersWithTwoSeparateBrokenLinksSurviveTheCentralNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 5)
+		c.WaitVoters(5)
+		central, others := c.Central(), followersOf(c)
+		c.Net.Cut(others[0].Host, others[1].Host)
+		c.Net.Cut(others[2].Host, others[3].Host)
+		time.Sleep(time.Minute)
+		if s := statusAt(t, central); !hasLinkWarning(s) || s.Servers.Survives != 1 {
+			t.Errorf("the status is %+v and warns %q, want one spare voter and the links", s.Servers, s.Warnings)
+		}
+
+		central.Crash()
+		c.Eventually(time.Minute, "another node leads", func() bool { return c.Central() != nil && c.Central() != central })
+		time.Sleep(time.Minute)
+		_, err := c.WaitCentral().API().SetSetting(t.Context(), "session.idle_timeout", "1h")
+		testkit.OK(t, err)
+	})
+}
+
 func TestBrokenLinkIsKnownAtOnceAfterARestartOfAllNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -83,6 +83,8 @@ func (d *Door) serveAgent(req *request, fastFailure *session.Failure) http.Handl
 			serveControl(p, d.recovery.ServeFind)
 		case r.URL.Path == signin.AttemptPath:
 			serveControl(p, d.signIn.ServeAttempt)
+		case r.URL.Path == signin.LocksPath:
+			serveControl(p, d.signIn.ServeLocks)
 		case r.URL.Path == peers.ReachPath:
 			serveControl(p, d.peers.ServeReach)
 		default:

@@ -150,6 +150,15 @@ func (d *Door) LockedFor(ctx context.Context, provider, subject string) time.Dur
 	return d.signIn.LockedFor(ctx, cmp.Or(d.cfg.Directory(), new(peers.Directory)), signin.HashAccount(provider, subject))
 }
 
+// Locks is LockedFor for a page of subjects.
+func (d *Door) Locks(ctx context.Context, provider string, subjects []string) []time.Duration {
+	accounts := make([]signin.AccountHash, len(subjects))
+	for i, subject := range subjects {
+		accounts[i] = signin.HashAccount(provider, subject)
+	}
+	return d.signIn.Locks(ctx, cmp.Or(d.cfg.Directory(), new(peers.Directory)), accounts)
+}
+
 // endSignIns ends the local sessions of users who have signed out. For expired sign-ins, it ends only the WebSockets and event
 // streams.
 func (d *Door) endSignIns() {

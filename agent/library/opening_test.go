@@ -1,44 +1,24 @@
 package library
 
 import (
-	"sync/atomic"
+	"errors"
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/folder"
 )
 
-func TestRunsAndUsersAvoidAFolderThatIsStillOpening(t *testing.T) {
-	for _, recovers := range []bool{false, true} {
+func TestUploadWaitsForAReplicaThatIsBeingOpened(t *testing.T) {
+	for takes, want := range map[time.Duration]error{time.Second: nil, time.Minute: ErrOpening} {
 		inBubble(t, func(t *testing.T) {
 			c := newCluster(t, 1)
 			m := c.machine(1)
+			m.opening = func(folder.Config) { time.Sleep(takes) }
 			m.start(c)
-			c.awaitReplicas(1)
-			m.stop()
-			var opened atomic.Bool
-			m.opening = func(cfg folder.Config) {
-				if recovers {
-					cfg.Recovering()
-				}
-				time.Sleep(time.Minute)
-				opened.Store(true)
+
+			if _, err := m.publish("a.csv", "north"); !errors.Is(err, want) {
+				t.Errorf("an upload to a folder that opens in %s ends with %v, want %v", takes, err, want)
 			}
-			m.start(c)
-			time.Sleep(time.Second)
-			if stuck := c.View().StuckNodes()[idOfNode(1)]; stuck != recovers {
-				t.Errorf("the node counts as stuck: %t, want that only during a recovery (%t)", stuck, recovers)
-			}
-			run, err := m.beginRun(RunConfig{})
-			testkit.OK(t, err)
-			if !opened.Load() {
-				t.Error("a run began before the folder was open, want it to wait")
-			}
-			if run != nil {
-				run.Close(false)
-			}
-			c.eventually(time.Minute, "end of the recovery", func() bool { return len(c.View().StuckNodes()) == 0 })
 		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/doclock"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
@@ -253,7 +254,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	case errors.Is(err, folder.ErrNotMounted), errors.Is(err, folder.ErrNotEmpty), errors.Is(err, folder.ErrOther):
 		return nil, fmt.Errorf("%w; to use the folder anyway, run usher library confirm %s", err, r.name)
 	case err != nil:
-		return nil, err
+		return nil, hint.ReadOnly(err, r.dir)
 	}
 	if err := l.remember(r.id, f.Disk()); err != nil {
 		return nil, errors.Join(err, f.Close())

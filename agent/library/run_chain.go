@@ -166,7 +166,7 @@ func (run *Run) checkParts(ctx context.Context, hasDependents bool) (notes []str
 			continue
 		}
 
-		err = p.checkUnchanged(strays, run.cfg.Program)
+		err = p.checkUnchanged(strays)
 		mayBeProgramsOwn := run.cfg.Program && (run.cfg.Direct || len(run.cfg.Writes) > 0) // It may not, with fsm.WritesNothing.
 		matters := mayBeProgramsOwn || run.writesAnywhere() && hasDependents
 		if err != nil && matters {
@@ -181,7 +181,7 @@ func (run *Run) checkParts(ctx context.Context, hasDependents bool) (notes []str
 
 // checkUnchanged returns an error for the files that have changed during the run in a library that does not publish them. A file that is
 // still open for writing belongs to another program.
-func (p *runFiles) checkUnchanged(strays []string, isProgram bool) error {
+func (p *runFiles) checkUnchanged(strays []string) error {
 	var left tally
 	for _, path := range strays {
 		if p.f.Writers(path) != folder.SomeWriters {
@@ -192,12 +192,8 @@ func (p *runFiles) checkUnchanged(strays []string, isProgram bool) error {
 		return nil
 	}
 
-	advice := "declare the task's files with --writes"
-	if isProgram { // A failure would take back such a program's declared results, but not return what it has consumed.
-		advice = "a program that consumes files keeps its results in a writable library too; otherwise, " + advice
-	}
-	return fmt.Errorf("library %s: %s; %s; if another program has changed it, add it to the library's --ignore, or use --writes none",
-		p.r.name, left.text("not published"), advice)
+	return fmt.Errorf("library %s: %s; if it is the task's output, declare it with --writes; otherwise see "+
+		"docs/reference/tasks.md#declared-output", p.r.name, left.text("not published"))
 }
 
 // awaitScan waits for a whole scan that has begun after the end of the run's work.

@@ -13,20 +13,18 @@ type Quorum struct {
 	Broken [][2]peer.ID // pairs in which at least one cannot reach the other
 }
 
-// Holds reports whether a majority of the voters is up, and its members all reach each other.
-func (q Quorum) Holds() bool { return q.connects(q.Up, q.Voters/2+1) }
-
-// connects reports whether n of the candidates all reach each other.
-func (q Quorum) connects(candidates []peer.ID, n int) bool {
-	for i, id := range candidates {
-		neighbors := slices.DeleteFunc(slices.Clone(candidates[i+1:]), func(other peer.ID) bool {
+// Holds reports whether some running voters each reach enough of one another for a majority. The one of them with the newest log can
+// then win an election. A single voter that reaches a majority is not enough, because its log may be the oldest.
+func (q Quorum) Holds() bool {
+	for _, id := range q.Up {
+		reached := slices.DeleteFunc(slices.Clone(q.Up), func(other peer.ID) bool {
 			return slices.Contains(q.Broken, [2]peer.ID{id, other}) || slices.Contains(q.Broken, [2]peer.ID{other, id})
 		})
-		if n == 1 || len(neighbors) >= n-1 && q.connects(neighbors, n-1) {
-			return true
+		if len(reached) <= q.Voters/2 {
+			return q.Without(id).Holds()
 		}
 	}
-	return false
+	return len(q.Up) > 0
 }
 
 // Without returns the quorum after a voter has failed.

@@ -24,8 +24,9 @@ func TestQuorumSurvivesTheFailuresThatLeaveAConnectedMajority(t *testing.T) {
 		{5, "abcde", "", 2},
 		{5, "abcde", "de", 1},
 		{5, "abcde", "bd be cd ce de", 0}, // d and e admit only a
-		{5, "abcde", "ab cd", 0},
-		{5, "abcde", "ab bc cd de ea", -1},
+		{5, "abcde", "ab cd", 1},
+		{5, "abcde", "ab bc cd de ea", 0},
+		{5, "abcde", "bc bd be cd ce de", -1}, // Only a reaches a majority, and its log may be the oldest.
 		{7, "abcdefg", "ab ac", 2},
 	} {
 		q := Quorum{Voters: tt.voters}

@@ -45,7 +45,7 @@ func TestCommandsSayWhatTheirChangeMeansForAccess(t *testing.T) {
 
 		"grant remove w --yes":           staff,
 		"application list":               staff,
-		"app rollback sales":             "who can open sales: no one; an administrator admits users with usher grant add --application apps",
+		"app rollback sales":             "who can open sales: no one; an administrator admits users with usher grant add --app sales --to",
 		"route explain --user ada":       "usher route explain --document apps:x --user ada",
 		"user set eve --role none":       "usher token revoke t2",
 		"console --host a.corp.internal": "usher console --host a.corp.internal --private-ca corp.internal",

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Deps holds the dependencies of this package. All but LockedFor are required. admin.Config describes those that the agent provides.
+// Deps holds the dependencies of this package. All but LockedFor and Locks are required. admin.Config describes those that the agent provides.
 type Deps struct {
 	Overview         *overview.Service
 	Rand             io.Reader
@@ -31,6 +31,7 @@ type Deps struct {
 	HostProblems     func(fsm.View, *fsm.Application) []string
 	Accesses         func(record.Query) (record.Found, error)
 	LockedFor        func(ctx context.Context, provider, subject string) time.Duration
+	Locks            func(ctx context.Context, provider string, subjects []string) []time.Duration
 	SessionsOf       func(c *rest.Call, v fsm.View, user string) api.List[api.Session]
 	TLSPort          int
 	Files            logarchive.Opener

@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -23,20 +24,35 @@ const MaxPassword = 1024
 func (h *handlers) userRoutes() []rest.Route {
 	const one = "/v1/users/{user}"
 	return []rest.Route{
-		rest.ListRoute("/v1/users", fsm.RoleViewer, "List the local users", listUsers, rest.WithTables(fsm.InSignIns|fsm.InSettings)),
+		rest.ListRoute("/v1/users", fsm.RoleViewer, "List the local users", h.listUsers, rest.WithTables(fsm.InSignIns|fsm.InSettings)),
 		rest.ShowRoute(one, fsm.RoleViewer, "Show a local user", showUser, rest.WithTables(fsm.InSignIns|fsm.InSettings|fsm.InGrants)),
 		rest.ReadRoute(one+"/access", fsm.RoleViewer, "Show what a user holds and can open; the tokens require the admin role", h.showUserAccess,
 			rest.WithQuery("groups", "the groups to check instead of a local user's own, separated by newlines")),
 		rest.WriteRoute(http.MethodPut, one, fsm.KindPutUser,
-			"Create, update, disable or enable a local user; a new password signs the user out", h.putUser, rest.WithCondition),
+			"Create, update, disable or enable a local user; a new password signs the user out", h.putUser, rest.WithCondition,
+			rest.WithPreview),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveUser, "Remove a local user, with their access and their tokens", removeUser,
 			rest.WithCondition, rest.WithPreview, rest.WithQuery("keep_access", "leave the name in grants and roles"),
 			rest.WithQuery("revoke_tokens", "revoke all tokens that the user has created, except the caller's")),
 	}
 }
 
-func listUsers(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.User], error) {
-	return rest.ListOf(w, v.Users(), func(u *fsm.User) string { return u.Name }, func(u *fsm.User) api.User { return userOf(v, u) }), nil
+func (h *handlers) listUsers(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.User], error) {
+	var subjects []string
+	out := rest.ListOf(w, v.Users(), func(u *fsm.User) string { return u.Name }, func(u *fsm.User) api.User {
+		subjects = append(subjects, projection.GuessedSubject(u))
+		return userOf(v, u)
+	})
+	if h.Locks == nil || len(subjects) == 0 || !grant.UsesPasswordForm(v) {
+		return out, nil
+	}
+
+	for i, wait := range h.Locks(c.BoundedContext(), fsm.SignInProvider.In(v), subjects) {
+		if wait > 0 {
+			out.Items[i].LockedUntil = c.Now().Add(wait)
+		}
+	}
+	return out, nil
 }
 
 func showUser(c *rest.Call, v fsm.View) (api.User, error) {

@@ -151,6 +151,8 @@ func unmatchedNames(v fsm.View, g *fsm.Grant) (out []string) {
 	for _, to := range g.To {
 		if name, ok := strings.CutPrefix(to, fsm.ToUser); ok && !slices.Contains(users, names.User(name)) {
 			out = append(out, to+" matches no local user"+otherSpelling(users, name))
+		} else if ok && grant.IsDisabled(v, name) {
+			out = append(out, to+" is disabled, and cannot sign in")
 		}
 		if name, ok := strings.CutPrefix(to, fsm.ToGroup); ok && !exists(grant.Group(name)) {
 			out = append(out, to+" matches no local user; usher user list shows the groups")

@@ -15,8 +15,12 @@ func (v *request) AudienceText(a *api.Audience) string {
 	if a == nil {
 		return ""
 	}
-	text := excerpt.List(a.To, 10, ", ")
-	text = cmp.Or(map[string]string{"": v.T("no one"), fsm.ToAnyone: v.T("anyone"), fsm.ToSignedIn: v.T("every account")}[text], text)
+	if len(a.To) == 0 && a.Varies {
+		return v.T("only its granted documents or paths")
+	}
+
+	// The entries are not translated, because users type them into forms.
+	text := cmp.Or(excerpt.List(a.To, 10, ", "), v.T("no one"))
 	for _, list := range a.Also {
 		text = v.T("%s, if also %s", text, excerpt.List(list, 10, " / "))
 	}
@@ -32,18 +36,10 @@ func (v *request) AudienceText(a *api.Audience) string {
 // changesText describes whom a change of a grant admits and refuses, with a sentence for each.
 func (v *request) changesText(changes []api.AccessChange) (out []string) {
 	who := func(entries []string, also string) string {
-		var names []string
-		for _, to := range entries {
-			if to == fsm.ToAnyone {
-				names = append(names, v.T("anonymous users"))
-			} else {
-				names = append(names, v.AudienceText(&api.Audience{To: []string{to}}))
-			}
-		}
 		if also != "" {
-			return v.T("%s, if also %s", strings.Join(names, ", "), also)
+			return v.T("%s, if also %s", strings.Join(entries, ", "), also)
 		}
-		return strings.Join(names, ", ")
+		return strings.Join(entries, ", ")
 	}
 
 	for _, c := range changes {
@@ -59,7 +55,9 @@ func (v *request) changesText(changes []api.AccessChange) (out []string) {
 		} else if len(c.Admits) > 0 {
 			out = append(out, v.T("This opens %s to: %s.", place, who(c.Admits, c.Also)))
 		}
-		if len(c.Refuses) > 0 {
+		if grant.NamesAllUsers(c.Refuses) {
+			out = append(out, v.T("Only users with a grant can then open %s, which is open to: %s.", place, who(c.Refuses, c.Also)))
+		} else if len(c.Refuses) > 0 {
 			out = append(out, v.T("This closes %s, unless another grant applies, to: %s.", place, who(c.Refuses, c.Also)))
 		}
 	}

@@ -106,7 +106,7 @@ func (v *request) describeClusterChange(c api.ClusterChange) string {
 			f.Before, f.After = exactSize(f.Before), exactSize(f.After)
 		}
 		if fields[i] = f.Field + " " + f.After; c.Action == api.ChangeUpdate {
-			fields[i] = v.T("%s %s, now %s", f.Field, cmp.Or(f.Before, v.T("none")), cmp.Or(f.After, v.T("none")))
+			fields[i] = v.T("%s from %s to %s", f.Field, cmp.Or(f.Before, v.T("none")), cmp.Or(f.After, v.T("none")))
 		}
 	}
 	switch c.Action {

@@ -218,4 +218,4 @@ func removeGrant(v *request, form url.Values) (*pageModel, error) {
 }
 
 // grantees formats the entries of a grant, which has none after its last user was removed.
-func (v *request) grantees(to []string) string { return cmp.Or(strings.Join(to, ", "), v.T("nobody")) }
+func (v *request) grantees(to []string) string { return cmp.Or(strings.Join(to, ", "), v.T("no one")) }

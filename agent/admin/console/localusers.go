@@ -28,6 +28,8 @@ func (v *request) localUsers(providers []api.Provider) (table, error) {
 		state, toggle := "", button{Name: v.T("Disable"), Href: at("users", u.Name, "disable"), Needs: "admin", Class: "quiet"}
 		if u.Disabled {
 			state, toggle.Name, toggle.Href = v.T("disabled"), v.T("Enable"), at("users", u.Name, "enable")
+		} else if !u.LockedUntil.IsZero() {
+			state = v.T("locked until %s", v.When(u.LockedUntil))
 		}
 
 		t.Rows = append(t.Rows, row{
@@ -91,6 +93,10 @@ func putUser(v *request, form url.Values) (*pageModel, error) {
 
 func disableUserDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("user")
+	if u, err := v.api.User(v.ctx(), name); err == nil { // The change itself reports any error.
+		_, _ = v.api.PutUser(v.ctx(), name, api.UserChange{Groups: u.Groups, Disabled: new(true)}, api.Preview())
+	}
+
 	return &dialog{
 		Title:   v.T("Disable the user %s?", name),
 		Text:    []string{v.T("The user is signed out, and cannot sign in. The user's own tokens are suspended. Grants and roles stay.")},

@@ -88,7 +88,7 @@ func (p *nodePage) lead() string {
 	switch n.State {
 	case peer.StateDraining:
 		out = append(out, p.T("It is draining and accepts no new sessions."))
-		if !n.StateUntil.IsZero() {
+		if !n.StateUntil.IsZero() && n.Load.Sessions > 0 {
 			out = append(out, p.T("Remaining sessions will be moved at %s.", p.When(n.StateUntil)))
 		}
 	case peer.StateStandby:

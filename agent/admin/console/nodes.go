@@ -188,6 +188,9 @@ func activate(v *request, form url.Values) (*pageModel, error) {
 
 func standbyDialog(v *request) (*dialog, error) {
 	name := v.r.PathValue("node")
+
+	// Standby has the cautions of a drain. The change itself reports any error.
+	_, _ = v.api.Drain(v.ctx(), name, api.StateChange{}, api.Preview())
 	return &dialog{
 		Title: v.T("Put %s on standby?", name),
 		Text:  []string{v.T("The node accepts no sessions until it is activated or takes over from a failed node.")},

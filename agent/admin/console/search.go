@@ -88,11 +88,7 @@ func (v *request) narrow(t table) table {
 	if len(t.Rows) <= pageSize {
 		return t
 	}
-	words := strings.Fields(strings.ToLower(v.Query("search")))
-	t.Rows = slices.DeleteFunc(t.Rows, func(r row) bool {
-		text := strings.ToLower(r.Name + "\n" + r.More)
-		return slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(text, w) })
-	})
+	t.Rows = slices.DeleteFunc(t.Rows, v.misses)
 	t.None, t.Finder = v.T("No results for %s", v.Query("search")), v.first(len(t.Rows))
 	t.Finder.Searchable, t.Finder.Hint, t.Rows = true, t.Of, t.Rows[:t.Finder.Shown]
 	return t
@@ -224,7 +220,7 @@ func gatheredOf[T any](v *request, l api.List[T]) gathered {
 	return out
 }
 
-// findAll builds the global search page, which covers nodes, tasks, documents, settings and sessions.
+// findAll builds the global search page, which covers nodes, applications, tasks, documents, settings and sessions.
 func findAll(v *request) (*pageModel, error) {
 	text := v.Query("search")
 	s := &pageModel{Title: v.T("Search")}
@@ -244,6 +240,7 @@ func findAll(v *request) (*pageModel, error) {
 	add(searchList(v, "nodes", v.api.Nodes, table{Title: v.T("Nodes"), Of: v.T("Node")}, func(n api.Node) row {
 		return row{Name: n.Name, Href: at("nodes", n.Name)}
 	}))
+	add(searchApplications(v), nil)
 	add(searchList(v, "tasks", v.api.Tasks, table{Title: v.T("Tasks"), Of: v.T("Task")}, func(t api.Task) row {
 		return row{Name: t.Name, Href: at("tasks", t.Name), More: v.Does(t)}
 	}))
@@ -273,6 +270,24 @@ func findAll(v *request) (*pageModel, error) {
 		s.Title = v.T("Results for %s", text)
 	}
 	return v.tables(s, out...), err
+}
+
+// searchApplications returns the applications whose name or hosts have all words of the search.
+func searchApplications(v *request) table {
+	t := table{Title: v.T("Applications"), Of: v.T("Application")}
+	all, _ := api.All(v.ctx(), v.api.Applications) // A token that may not list them finds none.
+	for _, a := range all.Items {
+		if r := (row{Name: a.Name, Href: at("applications", a.Name), More: strings.Join(a.Hosts, ", ")}); !v.misses(r) {
+			t.Rows = append(t.Rows, r)
+		}
+	}
+	return t
+}
+
+// misses reports whether a row lacks a word of the search.
+func (v *request) misses(r row) bool {
+	text := strings.ToLower(r.Name + "\n" + r.More)
+	return slices.ContainsFunc(strings.Fields(strings.ToLower(v.Query("search"))), func(w string) bool { return !strings.Contains(text, w) })
 }
 
 // searchList searches one list and returns the first few matches as a table. If there are more, it links to the list's own page.

@@ -51,7 +51,9 @@ func task(v *request) (*pageModel, error) {
 		Title: cmp.Or(t.Name, name), Lead: v.T("This task was deleted. Only its run history is left."), Up: &link{v.T("Tasks"), at("tasks")},
 		Parts: []string{"task-causes", "task-run", "task"}, Data: p,
 	}
-	if !p.Deleted {
+	if p.Deleted {
+		m.Buttons = p.buttons(p.cancel()...)
+	} else {
 		m.Lead, m.Buttons = p.lead(), p.buttons(p.all()...)
 	}
 	return m, nil
@@ -184,9 +186,7 @@ func (p *taskPage) all() []button {
 	if len(p.Task.HeldBy) > 0 { // de-emphasize the button, because the failed dependency should run first
 		out[0].Class = ""
 	}
-	if p.Last != nil && p.Last.Ended.IsZero() {
-		out = append(out, button{Name: p.T("Cancel run"), Href: at("runs", p.Last.ID, "cancel"), Needs: "runner"})
-	}
+	out = append(out, p.cancel()...)
 	if p.Task.Paused {
 		out = append(out, button{Name: p.T("Resume"), Href: at("tasks", name, "resume"), Needs: "scheduler"})
 	} else {
@@ -204,6 +204,14 @@ func (p *taskPage) all() []button {
 	}
 	return append(out, button{Name: p.T("Edit"), Href: at("tasks", name, "edit"), Needs: "scheduler"},
 		button{Name: p.T("Delete"), Href: at("tasks", name, "delete"), Needs: "scheduler", Class: "danger"})
+}
+
+// cancel returns the button that cancels the displayed run, unless that has ended.
+func (p *taskPage) cancel() []button {
+	if p.Last == nil || !p.Last.Ended.IsZero() {
+		return nil
+	}
+	return []button{{Name: p.T("Cancel run"), Href: at("runs", p.Last.ID, "cancel"), Needs: "runner"}}
 }
 
 // DurationAltText describes the chart of run durations for screen readers.

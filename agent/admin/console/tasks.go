@@ -211,10 +211,10 @@ func runDialog(v *request) (*dialog, error) {
 	if len(next) > 0 {
 		q.Text = append(q.Text, v.T("If it succeeds, these tasks run next: %s.", v.Some(next)))
 	}
-	if t.Open > 0 {
-		q.Text = append(q.Text,
-			v.T("A previous run has not finished. The overlap policy (%s) determines what happens to the new run.",
-				cmp.Or(t.Overlap, "skip")))
+	if t.Open > 0 && t.Overlap == "allow" {
+		q.Text = append(q.Text, v.T("A previous run has not finished. The new run does not wait for it."))
+	} else if t.Open > 0 {
+		q.Text = append(q.Text, v.T("A previous run has not finished. The new run waits for it."))
 	}
 	return q, nil
 }

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
+	"unicode/utf8"
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
@@ -43,23 +45,50 @@ func listSeats(c *rest.Call) (api.List[api.Seat], error) {
 		on = n.ID
 	}
 
+	return seatPage(v, fsm.StampOf(c.Now()), w, func(s api.Seat) bool { return seatMatches(f, s, on) }), nil
+}
+
+// maxKeyName is the length in bytes at which a name is cut in a cursor, and wholeKeyName one that such a cut always keeps.
+const (
+	maxKeyName   = 256
+	wholeKeyName = maxKeyName - utf8.UTFMax
+)
+
+// seatPage returns a page of the taken seats that match. Of the assigned seats, it visits only those from the cursor to the page's end.
+func seatPage(v fsm.View, now fsm.Stamp, w rest.PageRequest, matches func(api.Seat) bool) api.List[api.Seat] {
 	page := rest.TopN[seatRow]{Limit: w.Limit + 1, Compare: rest.ByKey[api.Seat]}
 	var key []byte
-	eachTakenSeat(v, fsm.StampOf(c.Now()), func(s api.Seat, m fsm.Meta, sub string) {
+
+	kind, after, _ := strings.Cut(w.After, "\x00")
+	user, _, _ := strings.Cut(after, "\x00")
+	assigned := func(yield func(*fsm.Assignment) bool) {
+		for a := range v.AssignmentsFrom(fsm.SeatKind(kind), user[:min(len(user), wholeKeyName)]) {
+			// The table has the order of the page, except among names that are cut.
+			isWhole := max(len(a.User), len(a.Document)) <= wholeKeyName
+			key = appendSeatKey(key[:0], api.Seat{Kind: string(a.Kind), User: a.User, Document: a.Document}, fsm.Meta{}, "")
+			last, isFull := page.Last()
+			isPastPage := isFull && isWhole && string(key) > last.Key
+			if isPastPage || !yield(a) {
+				return
+			}
+		}
+	}
+
+	eachTakenSeat(v, now, assigned, func(s api.Seat, m fsm.Meta, sub string) {
 		key = appendSeatKey(key[:0], s, m, sub)
 		last, isFull := page.Last()
 		isOnPage := string(key) > w.After && (!isFull || string(key) < last.Key)
-		if isOnPage && seatMatches(f, s, on) {
+		if isOnPage && matches(s) {
 			page.Add(seatRow{Key: string(key), Row: withRow(s, m)})
 		}
 	})
-	return rest.ListOf(w, page.Sorted(), func(r seatRow) string { return r.Key }, func(r seatRow) api.Seat { return r.Row }), nil
+	return rest.ListOf(w, page.Sorted(), func(r seatRow) string { return r.Key }, func(r seatRow) api.Seat { return r.Row })
 }
 
 // SeatsOf returns the seats that a user has, or that have yet to return from that user.
 func SeatsOf(v fsm.View, user string, now time.Time) []api.Seat {
 	out := []api.Seat{}
-	eachTakenSeat(v, fsm.StampOf(now), func(s api.Seat, m fsm.Meta, _ string) {
+	eachTakenSeat(v, fsm.StampOf(now), v.Assignments(), func(s api.Seat, m fsm.Meta, _ string) {
 		if s.User == user {
 			out = append(out, withRow(s, m))
 		}
@@ -78,7 +107,7 @@ type seatRow = rest.Keyed[api.Seat]
 
 // appendSeatKey appends the key that sorts seats by kind and user. sub distinguishes rows that one command has created.
 func appendSeatKey(key []byte, s api.Seat, m fsm.Meta, sub string) []byte {
-	for _, part := range []string{s.Kind, excerpt.Of(s.User, 256), excerpt.Of(s.Document, 256)} {
+	for _, part := range []string{s.Kind, excerpt.Of(s.User, maxKeyName), excerpt.Of(s.Document, maxKeyName)} {
 		key = append(append(key, part...), 0)
 	}
 	return append(binary.BigEndian.AppendUint64(key, m.Created), sub...)
@@ -89,9 +118,9 @@ func withRow(s api.Seat, m fsm.Meta) api.Seat {
 	return s
 }
 
-// eachTakenSeat calls add for all seats that are not free. It merges four tables: seats assigned to users, seats of open sessions,
+// eachTakenSeat calls add for all seats that are not free. It merges four tables: the given assigned seats, seats of open sessions,
 // seats of sessions that ended early, and usage passes.
-func eachTakenSeat(v fsm.View, now fsm.Stamp, add func(s api.Seat, m fsm.Meta, sub string)) {
+func eachTakenSeat(v fsm.View, now fsm.Stamp, assigned iter.Seq[*fsm.Assignment], add func(s api.Seat, m fsm.Meta, sub string)) {
 	used, passes := map[seatHolder][]api.Ref{}, map[uint64]*fsm.Seat{}
 	refs := map[peer.ID]api.Ref{}
 	for _, n := range v.Nodes() {
@@ -114,7 +143,7 @@ func eachTakenSeat(v fsm.View, now fsm.Stamp, add func(s api.Seat, m fsm.Meta, s
 			}
 		}
 	}
-	for a := range v.Assignments() {
+	for a := range assigned {
 		if a.Free == 0 || a.Free > now {
 			add(assignmentOf(a, used[seatHolder{a.Kind, a.User, a.Document}]), a.Meta, "a")
 		}

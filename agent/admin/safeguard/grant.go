@@ -17,7 +17,7 @@ import (
 func Lists(l locale.Locale, names, stored []string) (out []api.Caution) {
 	for _, name := range names {
 		if grant.LooksLikeList(name) && !slices.Contains(stored, name) {
-			out = append(out, question(l.T("%q is one name, not a list: to give several, repeat the flag, or use one line for each", name))...)
+			out = append(out, question(l.T("%q is one name, not a list: to give several, enter each separately, without commas", name))...)
 		}
 	}
 	return out

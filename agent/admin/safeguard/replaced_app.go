@@ -20,6 +20,11 @@ func ReplacedApp(l locale.Locale, app string, earlier []api.Deployment, actor st
 		by := cmp.Or(last.ByName, last.By, l.T("someone else"))
 		signs = append(signs, l.T("it was last deployed by %s at %s", by, last.At.UTC().Format(time.DateTime+"Z")))
 	}
+
+	// If no upload has been an app yet, there is nothing to compare.
+	if old.Kind == "" {
+		next.Title, next.Kind, next.File = old.Title, old.Kind, old.File
+	}
 	if old.Title != next.Title {
 		signs = append(signs, l.T("its title changes from %.80q to %.80q", old.Title, next.Title))
 	}

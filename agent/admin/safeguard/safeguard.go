@@ -113,9 +113,9 @@ func (t Trial) cautionsOf(cmd fsm.Command) []api.Caution {
 	case *fsm.PutExpiringLibrary:
 		return t.writableLibrary(&cmd.Library)
 	case *fsm.PutTask:
-		return t.taskOutput(&cmd.Task, nil)
+		return append(t.missingProgram(&cmd.Task), t.taskOutput(&cmd.Task, nil)...)
 	case *fsm.PutWritingTask:
-		return t.taskOutput(&cmd.Task, cmd.Writes)
+		return append(t.missingProgram(&cmd.Task), t.taskOutput(&cmd.Task, cmd.Writes)...)
 	case *fsm.PutCatalogueEntry:
 		return t.uselessEntry(cmd.Entry.Document)
 	}

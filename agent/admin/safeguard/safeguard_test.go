@@ -70,6 +70,13 @@ func TestDrainNamesTheApplicationsThatLoseTheirLastEngine(t *testing.T) {
 	expectCaution(t, "with a scope", LastEngines(locale.Locale{}, cluster(same), "n2", "", true), "an application loses")
 }
 
+func TestFirstWorkingUploadOfAnAppAsksNothing(t *testing.T) {
+	earlier, next := []api.Deployment{{By: "token:ci"}}, apps.Identity{Kind: "static", File: "index.html"}
+	if got := ReplacedApp(locale.Locale{}, "site", earlier, "token:ci", apps.Identity{}, next); got != nil {
+		t.Errorf("the cautions are %v, want none", got)
+	}
+}
+
 func TestOnlyAnotherAuthorsDifferentProjectStopsAScript(t *testing.T) {
 	sales := apps.Identity{Title: "Sales", Kind: "streamlit", File: "app.py"}
 	retitled := apps.Identity{Title: "Salaries", Kind: "streamlit", File: "app.py"}

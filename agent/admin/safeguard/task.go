@@ -9,6 +9,17 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
+// missingProgram warns if a task gets a program that no node offers. It does not refuse, because the nodes may be set up later.
+func (t Trial) missingProgram(task *fsm.Task) []api.Caution {
+	isNew := task.Action == fsm.ActionExec && orZero(t.Before.Task(task.Name)).Program != task.Program
+	offers := func(n *fsm.Node) bool { return slices.Contains(n.Programs, task.Program) }
+	if !isNew || t.IsRestore || slices.ContainsFunc(t.After.Nodes(), offers) {
+		return nil
+	}
+	return Warning(t.T("no node offers the program %s, so task %s cannot run yet; on each node that may run it, add "+
+		"programs: [%[1]s=/PATH] to usher.yaml, and run usher node reload", task.Program, task.Name))
+}
+
 // taskOutput warns about a program or a task with write patterns, if these are new.
 func (t Trial) taskOutput(task *fsm.Task, writes []string) []api.Caution {
 	old := t.Before.Task(task.Name)

@@ -67,7 +67,7 @@ func explainAccess(r *api.Route, v fsm.View, path string, groups []string) error
 	case d.Refused == page.AmbiguousURL:
 		r.Refused = "engines could read this address in different ways, so no grant applies to it"
 	case d.Refused != nil && v.Access(a) == fsm.AccessGranted:
-		r.Refused = missingGrant(d, r.User, access.KnowsUsers())
+		r.Refused = missingGrant(d, r.Application, r.User, access.KnowsUsers())
 	case d.Refused != nil && r.Session == "":
 		r.Refused = "anonymous users must sign in first"
 	case ruledOut:
@@ -96,9 +96,11 @@ func groupsOf(v fsm.View, user string, given []string) (groups, warnings []strin
 }
 
 // missingGrant describes the grant that would admit a refused user.
-func missingGrant(d door.Decision, user string, identified bool) string {
+func missingGrant(d door.Decision, application, user string, identified bool) string {
 	needs := "a grant for this path, for the whole application, or for any document"
 	switch {
+	case d.Document != nil && application == fsm.AppsEngine:
+		needs = "a grant for the app " + string(d.Document)
 	case d.Document != nil:
 		needs = "a grant for the document " + string(d.Document)
 	case d.Path:

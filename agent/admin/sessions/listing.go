@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/inventory"
@@ -124,7 +125,7 @@ func (h *handlers) documentLog(c *rest.Call) (out api.List[api.DocumentLine], _ 
 	key, lists := rest.DocumentKey(v, c.Request.PathValue("key")), h.Inventory.Current()
 	if _, ok := lists.Documents(v)[key]; !ok || !c.Caller.Scope.IncludesDocument(v, key) {
 		p := rest.NotFound("no running engine keeps a log for document %q", excerpt.Of(key, 64))
-		p.Next = "only apps have logs; usher document list shows their names, such as apps:sales"
+		p.Next = "usher document list shows the documents; for a deployed app, use usher app log"
 		return out, p
 	}
 	out = collectFrom(c, v, lists.Nodes(), func(ctx context.Context, n api.Ref) (api.List[api.DocumentLine], error) {
@@ -178,9 +179,7 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 				unclaimed = append(unclaimed, d.Name)
 			}
 			if d.Error != "" {
-				text := fmt.Sprintf("document %s failed on node %s: %s", key, rest.RefOf(s.View, d.FailedOn).Name, d.Error)
-				about := api.WarningObject{Kind: "document", Name: key}
-				out = append(out, overview.NewWarning(api.WarnDocumentFailed, about, text, "see its output with usher document log"))
+				out = append(out, failedWarning(s.View, key, d))
 			}
 			out = append(out, staleWarning(s, key, d)...)
 			if d.DiscardsOn != "" {
@@ -197,6 +196,18 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 		slices.SortFunc(out, func(a, b api.Warning) int { return cmp.Compare(a.ID, b.ID) })
 		return out
 	}
+}
+
+// failedWarning returns the warning about an app or another document whose newest version an engine cannot serve.
+func failedWarning(v fsm.View, key string, d inventory.Document) api.Warning {
+	noun, name := "document", key
+	if app, isApp := api.AppOfKey(key); isApp {
+		noun, name = "app", app
+	}
+
+	text := fmt.Sprintf("%s %s failed on node %s: %s", noun, name, rest.RefOf(v, d.FailedOn).Name, d.Error)
+	next := fmt.Sprintf("see its output with usher %s log %s", noun, hint.POSIX().Quote(name))
+	return overview.NewWarning(api.WarnDocumentFailed, api.WarningObject{Kind: "document", Name: key}, text, next)
 }
 
 // writesWarning returns the warning about an app whose saves are refused or not replicated.

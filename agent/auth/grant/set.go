@@ -220,7 +220,7 @@ func (h *Holder) User() string { return h.user }
 func (h *Holder) Under(s *Set) *Holder { return s.Holder(h.user, h.in) }
 
 // Who formats the entries of a grant for people.
-func Who(to []string) string { return cmp.Or(strings.Join(to, ", "), "nobody") }
+func Who(to []string) string { return cmp.Or(strings.Join(to, ", "), "no one") }
 
 // LooksLikeList reports whether a name was probably meant as several. Commas are valid, because distinguished names have them.
 func LooksLikeList(name string) bool {

@@ -20,8 +20,11 @@ func Summary(changes []api.AccessChange) (lines []string) {
 		if len(c.Admits) > 0 {
 			lines = append(lines, fmt.Sprintf("newly admitted to %s%s: %s", place, reserved, entriesText(c.Admits, c.Also)))
 		}
-		if len(c.Refuses) > 0 {
-			lines = append(lines, fmt.Sprintf("now refused at %s, unless a grant admits them: %s", place, entriesText(c.Refuses, c.Also)))
+		switch refused := entriesText(c.Refuses, c.Also); {
+		case NamesAllUsers(c.Refuses): // Calling them all refused would read like a lockout.
+			lines = append(lines, fmt.Sprintf("only users with a grant can now open %s, which was open to: %s", place, refused))
+		case len(c.Refuses) > 0:
+			lines = append(lines, fmt.Sprintf("now refused at %s, unless a grant admits them: %s", place, refused))
 		}
 	}
 	return lines
@@ -54,20 +57,16 @@ func placeText(change api.AccessChange) string {
 	}
 }
 
-// entriesText lists all entries, because a summary that omits one would hide who is affected.
-func entriesText(entries []string, also string) string {
-	entries = slices.Clone(entries)
-	for i, to := range entries {
-		switch to {
-		case fsm.ToSignedIn:
-			entries[i] = "every account"
-		case fsm.ToAnyone:
-			entries[i] = "anonymous users"
-		}
-	}
+// NamesAllUsers reports whether entries of fsm.Grant.To include every user who has signed in.
+func NamesAllUsers(entries []string) bool {
+	return slices.Contains(entries, fsm.ToSignedIn) || slices.Contains(entries, fsm.ToAnyone)
+}
 
+// entriesText lists all entries, because a summary that omits one would hide who is affected. It spells them as users type them.
+func entriesText(entries []string, also string) string {
+	text := strings.Join(entries, ", ")
 	if also != "" {
-		entries = append(entries, "if also "+also)
+		text += ", if also " + also
 	}
-	return strings.Join(entries, ", ")
+	return text
 }

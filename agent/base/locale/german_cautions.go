@@ -18,7 +18,6 @@ func germanCautions() map[string]string {
 		"another node repeats whatever task %s has done since %s and node %s has not published; if that node returns, it sets aside all its unpublished changes, including people's saves": "ein anderer Knoten wiederholt alles, was die Aufgabe %s seit %s getan und der Knoten %s nicht veröffentlicht hat. Kehrt dieser Knoten zurück, legt er alle unveröffentlichten Änderungen beiseite, auch die von Personen",
 		"deletions that node %s has published since then: %d; their results may be missing; usher file list --deleted %s shows them":                                                       "vom Knoten %s seitdem veröffentlichte Löschungen: %d. Die Ergebnisse dazu können fehlen. usher file list --deleted %s zeigt die Dateien",
 		"app %s continues without the changes in its database's journal, which only node %s has":                                                                                           "die App %s läuft ohne die Änderungen im Journal ihrer Datenbank weiter, die nur der Knoten %s hat",
-		"%q is one name, not a list: to give several, repeat the flag, or use one line for each":                                                                                           "%q ist ein einzelner Name, keine Liste: Schreiben Sie jeden Namen in eine eigene Zeile",
 		"this is the first grant of application %s, %s":                                                                                                                                    "dies ist die erste Berechtigung der Anwendung %s. %s",
 		"so it denies access to everyone except %s":                                                                                                                                        "Zugriff haben danach nur noch %s",
 		"which has no sign-in (user.source is none), so it locks everyone out until you run usher provider use":                                                                            "Die Anwendung hat keine Anmeldung (user.source ist none), daher sind alle ausgesperrt, bis Sie usher provider use ausführen",
@@ -51,5 +50,11 @@ func germanCautions() map[string]string {
 
 		"nothing was deployed, because app %s has saved files beside its code, and the new version's folder would be read-only": "nichts wurde veröffentlicht, weil die App %s Dateien neben ihrem Code gespeichert hat und der Ordner der neuen Version schreibgeschützt wäre",
 		"add the line data: true to usher-app.yaml to keep such files, or data: false if they are disposable":                   "tragen Sie die Zeile data: true in usher-app.yaml ein, um solche Dateien zu behalten, oder data: false, wenn sie entbehrlich sind",
+
+		"%q is one name, not a list: to give several, enter each separately, without commas": "" +
+			"%q ist ein einzelner Name, keine Liste: Geben Sie mehrere Namen einzeln und ohne Kommas an",
+		"no node offers the program %s, so task %s cannot run yet; on each node that may run it, add programs: [%[1]s=/PATH] to usher.yaml, and run usher node reload": "" +
+			"kein Knoten bietet das Programm %s an, daher kann die Aufgabe %s noch nicht laufen; ergänzen Sie auf jedem dafür vorgesehenen Knoten " +
+			"programs: [%[1]s=/PATH] in usher.yaml, und führen Sie usher node reload aus",
 	}
 }

@@ -297,5 +297,12 @@ func germanConsoleNodes() map[string]string {
 		"Upload to %s":            "In %s hochladen",
 		"Warning":                 "Warnung",
 		"Warnings appear here, for example when a node or task fails or the license is about to expire.": "Hier erscheinen Warnungen, etwa wenn ein Knoten ausfällt, eine Aufgabe fehlschlägt oder die Lizenz bald abläuft.",
+
+		"A previous run has not finished. The new run does not wait for it.": "" +
+			"Ein früherer Lauf ist noch nicht beendet. Der neue Lauf wartet nicht auf ihn.",
+		"A previous run has not finished. The new run waits for it.": "" +
+			"Ein früherer Lauf ist noch nicht beendet. Der neue Lauf wartet auf ihn.",
+		"%s from %s to %s": "" +
+			"%s von %s auf %s",
 	}
 }

@@ -4,8 +4,6 @@ package locale
 func germanConsoleUsers() map[string]string {
 	return map[string]string{
 		"no one":                         "niemand",
-		"anyone":                         "alle",
-		"every account":                  "jedes Konto",
 		"%s in %s":                       "%s in %s",
 		"%s, if also %s":                 "%s, falls auch %s",
 		"This address cannot be checked": "Diese Adresse kann nicht geprüft werden",
@@ -15,10 +13,8 @@ func germanConsoleUsers() map[string]string {
 		"%s (varies by document or path)":           "%s (je nach Dokument oder Pfad)",
 		"%s, unless a rule or setting refuses them": "%s, sofern keine Regel oder Einstellung sie abweist",
 
-		"anonymous users":                    "anonyme Benutzer",
 		"Limit to apps":                      "Auf Apps beschränken",
 		"Remove grants of an app":            "Berechtigungen einer App entfernen",
-		"nobody":                             "niemand",
 		"disabled":                           "gesperrt",
 		"Disable":                            "Sperren",
 		"Enable":                             "Entsperren",
@@ -459,5 +455,12 @@ func germanConsoleUsers() map[string]string {
 		"While it is in use, local users sign in with their passwords.":  "Solange er verwendet wird, melden sich lokale Benutzer mit ihren Passwörtern an.",
 		"You can leave it empty if exactly one host has HTTPS.":          "Sie können das Feld leer lassen, wenn genau ein Host HTTPS hat.",
 		"they cannot sign in until a provider for local users is in use": "sie können sich erst anmelden, wenn ein Anbieter für lokale Benutzer verwendet wird",
+
+		"only its granted documents or paths": "" +
+			"nur Dokumente oder Pfade mit einer Berechtigung",
+		"Only users with a grant can then open %s, which is open to: %s.": "" +
+			"Danach können nur Benutzer mit einer Berechtigung %s öffnen. Derzeit offen für: %s.",
+		"locked until %s": "" +
+			"gesperrt bis %s",
 	}
 }

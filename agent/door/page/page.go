@@ -124,9 +124,5 @@ func (m Renderer) HTML(p *Page) []byte {
 
 // Policy returns the Content-Security-Policy for pages, which forbids all external resources.
 func (m Renderer) Policy() string {
-	const strict = "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'"
-	if m.Look.Logo == "" {
-		return strict
-	}
-	return strict + "; img-src data:"
+	return "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; img-src data:" // The icon and the logo are data: URLs.
 }

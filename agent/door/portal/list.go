@@ -134,6 +134,9 @@ func choose(l *List, v *Visit, m marks) choice {
 	}
 	for _, d := range may {
 		if !d.matches(words) {
+			if d.Category == in { // The chosen category stays visible, because it still filters.
+				counts[in] += 0
+			}
 			continue
 		}
 		switch counts[d.Category]++; { // count before filtering, so that the other categories stay selectable

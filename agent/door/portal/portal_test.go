@@ -312,6 +312,16 @@ func TestLongCategoryListIsCollapsed(t *testing.T) {
 	}
 }
 
+func TestChosenCategoryStaysVisibleIfASearchFindsNothingInIt(t *testing.T) {
+	list := NewList([]*Document{{Key: "a", Name: "a", Category: "Finance"}, {Key: "b", Name: "b", Category: "Sales"}})
+	for category, want := range map[string]bool{"Finance": true, "Invented": false} {
+		page := string(answer(t, list, visit(Documents, "search=zzz&category="+category, "en", "ada")).Body)
+		if strings.Contains(page, `aria-current="true"><span lang="">`+category) != want {
+			t.Errorf("the category %s is shown: %v, want %v", category, !want, want)
+		}
+	}
+}
+
 func TestFavoritesAndRecentsFitIntoOneCookie(t *testing.T) {
 	var m marks
 	for i := range 2 * maxFavorites {

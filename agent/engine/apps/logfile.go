@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -18,7 +18,9 @@ import (
 // fixed width, so that a search compares text.
 
 const (
-	maxLogFile = 10 << 20 // bytes
+	maxLogFile = 10 << 20  // bytes
+	logStep    = 128 << 10 // bytes from one sample of a search to the next
+	logSample  = 4 << 10
 	logLayout  = "2006-01-02T15:04:05.000000000Z "
 )
 
@@ -72,11 +74,64 @@ func (s *Server) savedLines(a *app, n int, before time.Time) (lines []engine.Log
 	newer, older := s.logFiles(a.name)
 	for _, name := range []string{newer, older} {
 		if len(lines) < n {
-			text, _ := durable.ReadStart(name, 2*maxLogFile) // A file that is missing or unreadable has no lines.
-			lines = append(lastLines(text, n-len(lines), before), lines...)
+			lines = append(lastLinesOfFile(name, n-len(lines), before), lines...)
 		}
 	}
 	return lines
+}
+
+// lastLinesOfFile is lastLines for a file, of which it reads little more than those lines. An unreadable file has none.
+func lastLinesOfFile(name string, n int, before time.Time) (lines []engine.LogLine) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return nil
+	}
+
+	end := skipLater(f, min(info.Size(), 2*maxLogFile), before)
+	for size := int64(logStep); end > 0 && len(lines) < n; {
+		start := max(0, end-size)
+		text := make([]byte, end-start)
+		if _, err := f.ReadAt(text, start); err != nil {
+			break
+		}
+
+		// What precedes the first line break belongs to the block before this one.
+		first := 0
+		if start > 0 {
+			first = bytes.IndexByte(text, '\n')
+		}
+		if first < 0 {
+			size *= 2
+			continue
+		}
+		lines = append(lastLines(text[first:], n-len(lines), before), lines...)
+		end = start + int64(first)
+	}
+	return lines
+}
+
+// skipLater returns an offset in a log file after which no line was printed before a time. It samples the file from its end, because
+// bisecting it would lose the newest lines after the clock was set back.
+func skipLater(f io.ReaderAt, size int64, before time.Time) (end int64) {
+	limit, sample := before.UTC().AppendFormat(nil, logLayout), make([]byte, logSample)
+	end = size
+	for at := size - logStep; at > 0; at -= logStep {
+		n, _ := f.ReadAt(sample, at) // A sample without a line is ignored.
+		head, line, _ := bytes.Cut(sample[:n], []byte("\n"))
+		if len(line) < len(limit) {
+			continue
+		}
+		if bytes.Compare(line, limit) < 0 {
+			break
+		}
+		end = at + int64(len(head))
+	}
+	return end
 }
 
 // lastLines returns the last n lines of a log file that were printed before a time. It skips damaged ones.

@@ -1,10 +1,13 @@
 package apps
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -42,6 +45,31 @@ func TestLogCanBeReadBackwardWithoutGapsWithinItsSizeLimit(t *testing.T) {
 
 	if kept := (printed - next) * len(padding); kept < maxLogFile || kept > 2*maxLogFile {
 		t.Errorf("the log keeps %d bytes, want %d to %d", kept, maxLogFile, 2*maxLogFile)
+	}
+}
+
+func TestPageOfALogFileIsTheSameAsIfTheWholeFileWereRead(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // a repeatable test
+	begin, name := time.Unix(1e9, 0).UTC(), filepath.Join(t.TempDir(), "log")
+	var text []byte
+	for i := range 3000 {
+		size := random.IntN(1000)
+		if i%700 == 0 {
+			size = 3 * logStep
+		}
+		text = begin.Add(time.Duration(i)*time.Second).AppendFormat(append(text, '\n'), logLayout)
+		text = append(text, strings.Repeat("x", size)...)
+	}
+	testkit.OK(t, os.WriteFile(name, text, 0o600))
+
+	for range 100 {
+		n, before := 1+random.IntN(1000), begin.Add(time.Duration(random.IntN(3100))*time.Second)
+		if got, want := lastLinesOfFile(name, n, before), lastLines(text, n, before); !slices.Equal(got, want) {
+			t.Fatalf("the last %d lines before %s are %d lines that differ from the %d in the file", n, before, len(got), len(want))
+		}
+	}
+	if end := skipLater(bytes.NewReader(text), int64(len(text)), begin.Add(time.Minute)); end > 6*logStep {
+		t.Errorf("a search for the first lines reads up to byte %d of %d", end, len(text))
 	}
 }
 

@@ -40,7 +40,11 @@ func stepsOf(r route, p checklist) []step {
 	// A killed node stops responding some seconds before gossip reports it.
 	isCentralLost := p.Central != "" && d.Named(p.Central).Replica == nil && !isByChance
 	hasSuccessor := d.Central() != "" && d.Central() != p.Central
-	hasRestarted := d.Named(r.MovedFrom).Replica != nil || slices.Contains(p.Done, "central") && d.allRespond()
+
+	// A drain moves the session too, but its node keeps responding.
+	isKilled := hasMoved && d.Named(r.MovedFrom).Replica == nil
+	hasReturned := slices.Contains(p.Done, "kill") && d.Named(r.MovedFrom).Replica != nil
+	hasRestarted := hasReturned || slices.Contains(p.Done, "central") && d.allRespond()
 
 	return []step{
 		{"select", r.Selection != "", true},
@@ -48,7 +52,7 @@ func stepsOf(r route, p checklist) []step {
 		{"door", r.Switched || hasMoved, hasPeers},
 		{"placement", hasSpread, hasPeers && isOpen},
 		{"license", hasSeats, true},
-		{"kill", hasMoved, hasPeers},
+		{"kill", isKilled, hasPeers},
 		{"setting", own != nil && own.IsSet, true},
 		{"restart", hasRestarted, hasPeers},
 		{"central", isCentralLost && hasSuccessor, len(d.Voters()) > 2},

@@ -74,6 +74,22 @@ func TestGuideNoticesACentralNodeThatIsKilledFirst(t *testing.T) {
 	}
 }
 
+func TestGuideTakesADrainForNeitherAKillNorARestart(t *testing.T) {
+	r := route{Node: "node-c", history: history{MovedFrom: "node-a"}, Demo: threeNodes("", "node-b")}
+	if seen := (checklist{}).after(r).after(r); !slices.Equal(seen.Done, []string{"door"}) {
+		t.Errorf("after a drain, %q are done, want only door", seen.Done)
+	}
+}
+
+func TestBrowserGetsAPageForAMistypedAddress(t *testing.T) {
+	s, _ := newServer(t, map[string]string{"people": people}, demoOf(""))
+	for address, status := range map[string]int{"/doc/": 200, "/doc/people?filter=x": 400, "/doc/people?filter=x:y": 400} {
+		if got := get(s, address, "Accept", "text/html"); got.Code != status || !strings.Contains(got.Body.String(), `href="/doc/people"`) {
+			t.Errorf("GET %s = %d, want %d and the list: %s", address, got.Code, status, got.Body)
+		}
+	}
+}
+
 func TestBrowserGetsTheListInsteadOfAnUnknownDocument(t *testing.T) {
 	s, _ := newServer(t, map[string]string{"people": people}, demoOf(""))
 	for accept, want := range map[string]string{"text/html": "There is no document named nothere.", "*/*": `"status":404`} {

@@ -65,7 +65,7 @@ type listPage struct {
 	pageFrame
 	Documents []documentLink
 	More      int    // number of documents omitted from the list
-	Missing   string // the document that was requested, but does not exist
+	Notice    string // why the list is shown instead of the requested document
 }
 
 type documentLink struct{ Key, Path string }
@@ -109,8 +109,24 @@ type cell struct {
 	Numeric bool
 }
 
-// serveList lists the documents. It also responds to a browser that has requested an unknown one.
 func (s *Server) serveList(w http.ResponseWriter, r *http.Request) {
+	s.showList(w, r, http.StatusOK, "")
+}
+
+// refusePage responds to a request for a document's page that has failed. If the address is at fault, a browser gets the list.
+func (s *Server) refusePage(w http.ResponseWriter, r *http.Request, key string, err error) {
+	isBrowser := strings.Contains(r.Header.Get("Accept"), "text/html")
+	switch {
+	case isBrowser && errors.Is(err, ErrNoDocument):
+		s.showList(w, r, http.StatusNotFound, "There is no document named "+key+".")
+	case isBrowser && (errors.Is(err, errBadQuery) || errors.Is(err, ErrNoColumn)):
+		s.showList(w, r, http.StatusBadRequest, "This address of "+key+" is not valid: "+err.Error()+".")
+	default:
+		s.writeError(w, key, err)
+	}
+}
+
+func (s *Server) showList(w http.ResponseWriter, r *http.Request, status int, notice string) {
 	keys, total, err := s.loader.list()
 	if err != nil {
 		s.writeError(w, "", err)
@@ -120,13 +136,13 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	p := listPage{pageFrame: f, More: total - len(keys), Missing: r.PathValue("key")}
+	p := listPage{pageFrame: f, More: total - len(keys), Notice: notice}
 	for _, key := range keys {
 		p.Documents = append(p.Documents, documentLink{key, documentPath(key)})
 	}
 
-	if p.Missing != "" {
-		w.WriteHeader(http.StatusNotFound)
+	if status != http.StatusOK {
+		w.WriteHeader(status)
 	}
 	s.render(w, "list", p)
 }
@@ -134,12 +150,8 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request) {
 func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
 	key := r.PathValue("key")
 	t, err := s.loader.open(r.Context(), key)
-	if errors.Is(err, ErrNoDocument) && strings.Contains(r.Header.Get("Accept"), "text/html") {
-		s.serveList(w, r)
-		return
-	}
 	if err != nil {
-		s.writeError(w, key, err)
+		s.refusePage(w, r, key, err)
 		return
 	}
 
@@ -156,7 +168,7 @@ func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
 	}
 	q, err := parseQuery(t, params)
 	if err != nil {
-		s.writeError(w, key, err)
+		s.refusePage(w, r, key, err)
 		return
 	}
 	if ss := s.sessions.find(r); ss != nil && !params.Has("filter") {
@@ -168,7 +180,7 @@ func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
 	q.Sums = t.numeric()
 	ans, err := t.Query(q)
 	if err != nil {
-		s.writeError(w, key, err)
+		s.refusePage(w, r, key, err)
 		return
 	}
 	f, ok := s.newPageFrame(w, r, key)

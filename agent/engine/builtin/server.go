@@ -230,6 +230,7 @@ func (s *Server) documentBytes() float64 {
 func (s *Server) routes() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", s.countRequest(s.serveList))
+	mux.HandleFunc("GET /doc/{$}", s.countRequest(s.serveList))
 	mux.HandleFunc("GET /doc/{key}", s.countRequest(s.serveDocument))
 	mux.HandleFunc("GET /doc/{key}/{$}", s.countRequest(s.serveDocument))
 	mux.HandleFunc("GET /doc/{key}/api/query", s.countRequest(s.serveQuery))

@@ -15,11 +15,11 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/acl"
 	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -43,7 +43,7 @@ func OpenDir(path string) (*Dir, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if err := makeDir(path); err != nil {
-			return nil, fmt.Errorf("create data directory: %w", explainReadOnly(err, path))
+			return nil, fmt.Errorf("create data directory: %w", hint.ReadOnly(err, path))
 		}
 	case err != nil:
 		return nil, fmt.Errorf("open data directory: %w", err)
@@ -51,7 +51,7 @@ func OpenDir(path string) (*Dir, error) {
 		return nil, fmt.Errorf("open data directory: %s is not a directory", path)
 	case othersHaveAccess(info.Mode()):
 		if err := restrictEmptyDir(path, info.Mode()); err != nil {
-			return nil, fmt.Errorf("open data directory: %w", explainReadOnly(err, path))
+			return nil, fmt.Errorf("open data directory: %w", hint.ReadOnly(err, path))
 		}
 	default:
 		if err := restrictByList(path); err != nil {
@@ -413,7 +413,7 @@ func (d *Dir) Lock() (*Lock, error) {
 	path := d.file(datadir.Lock)
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("lock data directory: %w", explainReadOnly(err, d.path))
+		return nil, fmt.Errorf("lock data directory: %w", hint.ReadOnly(err, d.path))
 	}
 	if err := tryLock(f); err != nil {
 		pid := readPID(f)
@@ -479,12 +479,4 @@ func readPID(f *os.File) int {
 		return 0
 	}
 	return pid
-}
-
-// explainReadOnly adds the usual remedy to the error of a read-only file system, which is how systemd's sandbox appears to the agent.
-func explainReadOnly(err error, dir string) error {
-	if !errors.Is(err, syscall.EROFS) {
-		return err
-	}
-	return fmt.Errorf("%w; under systemd, the directory must exist, and the unit needs ReadWritePaths=%s (systemctl edit usher)", err, dir)
 }

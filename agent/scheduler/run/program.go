@@ -128,7 +128,20 @@ func Exec(ctx context.Context, p Program, env map[string]string, out io.Writer, 
 	if !started {
 		err = withQuoteHint(err, p.Argv)
 	}
-	return fail(err, false) // not permanent, because the program may work on another node
+	return fail(withHomeHint(err, p.Argv), false) // not permanent, because the program may work on another node
+}
+
+// withHomeHint explains the failure of a command that names a file in a home directory, which the service cannot enter.
+func withHomeHint(err error, argv []string) error {
+	for _, word := range argv {
+		if !strings.HasPrefix(word, "/home/") && !strings.HasPrefix(word, "/root/") {
+			continue
+		}
+		if _, denied := os.Stat(word); errors.Is(denied, os.ErrPermission) {
+			return fmt.Errorf("%w; the agent cannot use home directories, so move %s elsewhere, such as to /usr/local/bin", err, word)
+		}
+	}
+	return err
 }
 
 // check rejects a program without a command, and variables that an environment cannot hold.

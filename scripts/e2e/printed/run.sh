@@ -364,15 +364,12 @@ files() {
 
 tasks() {
   local n
-  follow serve/tasks 'Schedule a task'
+  for n in 1 2 3; do printf '%s\n' '#!/bin/sh' 'echo exported' >"$work/n$n/root/export.sh"; done
+  follow serve/tasks 'Run a script every night'
+  run_command 'sudo usher task output export' exported
   echo secret >"$work/n1/root/token.txt"
   follow serve/tasks 'Call a URL' 's,https://crm.example.com,http://127.0.0.1:3000,'
-  for n in 1 2 3; do
-    cp "$work/n$n/usr/bin/true" "$work/n$n/usr/local/bin/export"
-    section serve/tasks 'Run a program' | grep -A 1 '^programs:' >>"$work/n$n/etc/usher/usher.yaml"
-    on=$n run_command 'sudo usher node reload'
-  done
-  follow serve/tasks 'Run a program'
+  run_command 'sudo usher task run nightly --wait'
   # Neither application can reload a document.
   follow serve/tasks 'Task chains' 's,--document report,--url http://127.0.0.1:3000/report,; s/after load/after nightly/'
   follow serve/tasks 'Where a task runs'
@@ -510,13 +507,13 @@ gets() {
 
 # try_grant COMMAND runs a guide's example of a grant, and requests what it names as an admitted and as an excluded user.
 try_grant() {
-  local to=${1##*--to } url start
-  [[ $1 =~ --application\ ([a-z]+) ]] || fail "$1 names no application"
+  local to=${1##*--to } long=${1/--app /--application apps --document } url start
+  [[ $long =~ --application\ ([a-z]+) ]] || fail "$1 names no application"
   start=https://${BASH_REMATCH[1]}.corp.internal/
   url=$start
-  if [[ ${1//\'/} =~ --(document |path /)([^ ]+) ]]; then url+=${BASH_REMATCH[2]/\*/2026}; fi
-  [[ $1 != *--document* ]] || url+=/
-  run_command "$1" "who can open ...: ${to/signed-in/every account}"
+  if [[ ${long//\'/} =~ --(document |path /)([^ ]+) ]]; then url+=${BASH_REMATCH[2]/\*/2026}; fi
+  [[ $long != *--document* ]] || url+=/
+  run_command "$1" "who can open ...: $to"
   case $to in
     group:*)
       guest 1 usher user set ada --group "${to#group:}" >/dev/null
@@ -551,7 +548,7 @@ team() {
   expect "and to the console" browser_shows https://admin.corp.internal/ 'No problems'
 
   step 'every grant in the guides'
-  run_command 'sudo usher app deploy ./sales' 'who can open sales: every account'
+  run_command 'sudo usher app deploy ./sales' 'who can open sales: signed-in'
   run_command 'sudo usher app deploy ./sales --name finance2026'
   run_command 'sudo usher user add eve'
   for name in ada eve; do
@@ -563,7 +560,7 @@ team() {
   follow serve/sign-in 'Check and change grants'
   expect "the removed grant admits no one" shows 'who can open ...: no one'
   expect "not even a member" soon gets ada https://apps.corp.internal/finance2026/ 403
-  run_command 'sudo usher grant add --application apps --document sales --to user:eve' 'who can open ...: group:sales, user:eve'
+  run_command 'sudo usher grant add --app sales --to user:eve' 'who can open ...: group:sales, user:eve'
   expect "there is no warning" soon quiet
 }
 

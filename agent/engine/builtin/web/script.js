@@ -14,6 +14,8 @@
   let chosenStep = "";
   /** Whether something was selected when the connection broke. The engine's next message shows whether that has survived. */
   let hadSelections = false;
+  /** @type {Record<string, string>} What the user has chosen while the page was not connected, by column. */
+  let unsent = {};
   const status = document.getElementById("state");
   const refusal = document.getElementById("refusal");
   /** Whether the page has removed its data, because the user may no longer see it. */
@@ -104,7 +106,8 @@
     socket.onopen = () => {
       wait = 500;
       document.body.classList.add("live");
-      if (!location.search) socket.send("{}");
+      if (Object.keys(unsent).length) send();
+      else if (!location.search) socket.send("{}");
       else if (!inAddress()) status.textContent = "kept in this engine's memory";
     };
     socket.onmessage = (m) => show(JSON.parse(m.data));
@@ -119,21 +122,27 @@
     };
   };
 
-  /**
-   * Selects a value, and reports whether that was possible.
-   * @param {string} column
-   * @param {string} filter COLUMN:VALUE, or "" for any value
-   */
-  const select = (column, filter) => {
-    if (socket.readyState !== WebSocket.OPEN) return false;
+  /** Sends the user's choices to the engine. */
+  const send = () => {
     /** @type {Record<string, string>} */
     const filters = {};
     // The engine does not know the selections in the address, and its response replaces them.
     if (inAddress()) for (const s of form.querySelectorAll("select")) filters[s.dataset.column] = s.value;
-    filters[column] = filter;
-    const chosen = Object.entries(filters).map(([name, f]) => [name, f ? [f.slice(name.length + 1)] : []]);
+    const chosen = Object.entries({ ...filters, ...unsent }).map(([name, f]) => [name, f ? [f.slice(name.length + 1)] : []]);
     socket.send(JSON.stringify({ select: Object.fromEntries(chosen) }));
-    return true;
+    unsent = {};
+  };
+
+  /**
+   * Selects a value, and reports whether that was possible at once. Otherwise the next connection sends it.
+   * @param {string} column
+   * @param {string} filter COLUMN:VALUE, or "" for any value
+   */
+  const select = (column, filter) => {
+    unsent[column] = filter;
+    const isOpen = socket.readyState === WebSocket.OPEN;
+    if (isOpen) send();
+    return isOpen;
   };
 
   /**

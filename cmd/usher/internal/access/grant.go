@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -24,7 +25,7 @@ func grantCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "add", Usage: "let users open documents or paths", ArgsUsage: "[NAME]",
-				Description: "For example:\n  usher grant add --application apps --document sales --to group:sales\n  usher grant add " +
+				Description: "For example:\n  usher grant add --app sales --to group:sales\n  usher grant add " +
 					"--application wiki --to group:staff\nWith --application and neither --document nor --path, the grant is for the " +
 					"whole application. Without NAME it is named after its documents, or after the application.",
 				Flags: append(grantFlags(), command.WithDefault(command.StringFlag("application", "NAME",
@@ -57,11 +58,13 @@ func grantCommand(p *command.Program) *cli.Command {
 func grantFlags() []cli.Flag {
 	return []cli.Flag{
 		// A pattern that was dropped would leave its folder open to the users of wider grants.
+		command.OnlyOnce(command.AppInApplicationFlag("a deployed app; short for --application apps --document APP")),
 		command.OnlyOnce(command.StringFlag("document", "PATTERN", "document names, with the wildcards * and ?")),
 		command.OnlyOnce(command.StringFlag("path", "PATTERN", "paths instead of documents, such as /reports/*")),
 		command.StringFlag("reach", "REACH", "what a grant with --path opens: path for only these paths, as new grants do, or application "+
 			"for also the addresses that name no document and no granted path, such as shared scripts and images"),
-		command.RepeatedFlag("to", "WHO", "who gets access: user:NAME, group:NAME, signed-in, or anyone"),
+		command.RepeatedFlag("to", "WHO", "who gets access: user:NAME, group:NAME, signed-in (all who have signed in), or anyone "+
+			"(also without a sign-in)"),
 	}
 }
 
@@ -102,9 +105,12 @@ func grantAdd(c *command.Call) error {
 		spec.Document = "*"
 	}
 	switch {
+	case !slices.ContainsFunc([]string{"application", "document", "path"}, c.CLI.IsSet):
+		return command.Usage("add --app APP for a deployed app, or --application NAME for a whole application",
+			"a grant needs to say what it opens")
 	case (spec.Document == "") == (spec.Path == ""):
-		return command.Usage("usher grant add --application apps --document sales --to group:sales; for a whole application give only "+
-			"--application NAME and --to", "a grant needs either --document or --path")
+		return command.Usage("give one of them, or only --application NAME for a whole application",
+			"a grant needs either --app, --document or --path")
 	case len(spec.To) == 0:
 		return command.Usage("use --to group:NAME, --to user:NAME, --to signed-in or --to anyone",
 			"a grant needs --to, which says who gets access")
@@ -185,17 +191,27 @@ func grantSet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
+	if c.CLI.IsSet("app") && g.Application != fsm.AppsEngine {
+		return command.Failed("add another with usher grant add --app", "grant %s belongs to application %s, not to the apps",
+			g.Name, g.Application)
+	}
 	return all.Set(g.Name, g.Etag, g.GrantSpec, grantSpec)
 }
 
 func grantShow(c *command.Call) error { return grants(c).Show() }
 
 func grantPrint(c *command.Call, g api.Grant) error {
+	noun := "document"
+	if g.Application == fsm.AppsEngine {
+		noun = "app"
+	}
+
 	return c.PrintState(g, g.Meta, func(o *output.Printer) {
 		o.Facts(
 			"grant", g.Name,
 			"application", g.Application,
-			"document", g.Document,
+			noun, g.Document,
 			"path", g.Path,
 			"reach", g.Reach,
 			"to", grant.Who(g.To),

@@ -13,10 +13,10 @@ import (
 
 func providerUseCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
-		Name: "use", Usage: "make users sign in with a provider", ArgsUsage: "NAME",
+		Name: "use", Usage: "turn sign-in on with a provider, or switch to another", ArgsUsage: "NAME",
 		Description: "Tests the provider, and then sets sign_in.provider, sign_in.url and user.source in one change. It changes nothing " +
 			"if no one could then sign in. The name local creates the provider for local users, unless a provider has that name. " +
-			"For example:\n" +
+			"To turn sign-in off again, run usher setting set user.source none. For example:\n" +
 			"  usher user add ada\n  usher provider use local",
 		Flags: []cli.Flag{
 			command.StringFlag("url", "URL", "address at which users sign in (default: sign_in.url, or else the only host with --https)"),

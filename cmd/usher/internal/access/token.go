@@ -37,7 +37,8 @@ func tokenCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "create", Usage: "create an API token and show it once", ArgsUsage: "NAME",
-				Description: aboutRoles,
+				Description: "If NAME is that of a local user, the token is that user's: disabling or removing the user ends its access. " +
+					"So give a person's token exactly that person's name.\n\n" + aboutRoles,
 				Flags: []cli.Flag{
 					command.WithDefault(command.StringFlag("role", "ROLE",
 						"viewer, runner, operator, scheduler, license, author or admin"), "viewer"),

@@ -245,7 +245,11 @@ func userState(isDisabled bool) string {
 
 func userList(c *command.Call) error {
 	return command.PrintList(c, c.API.Users, []string{"USER", "GROUPS", "ROLE", "STATE", "CHANGED"}, func(u api.User) []string {
-		return []string{u.Name, strings.Join(u.Groups, ", "), u.Role, userState(u.Disabled), c.RelativeTime(u.At) + " by " + u.By}
+		state := userState(u.Disabled)
+		if !u.Disabled && !u.LockedUntil.IsZero() {
+			state = "locked, ends " + c.RelativeTime(u.LockedUntil)
+		}
+		return []string{u.Name, strings.Join(u.Groups, ", "), u.Role, state, c.RelativeTime(u.At) + " by " + u.By}
 	})
 }
 

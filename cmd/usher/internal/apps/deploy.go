@@ -62,7 +62,8 @@ func deploy(c *command.Call) error {
 		return describe(c, dir, files, dirs, l.Engines)
 	})
 	if command.IsCode(err, api.CodeNotFound) {
-		return command.Failed("for the first app, an administrator adds --host HOST", "%s", c.Explain(err).Error())
+		return command.Failed("an administrator adds --host HOST, the name at which users will open all apps",
+			"the cluster's first app needs --host (%s)", c.Explain(err).Error())
 	} else if err != nil {
 		return err
 	}
@@ -278,8 +279,11 @@ func printAudience(c *command.Call, a api.App) {
 	}
 	text := "who can open " + a.Name + ": " + output.Audience(a.OpenTo)
 	if owner, _, named := strings.Cut(a.Document, ":"); named && len(a.OpenTo.To) == 0 {
-		text += "; an administrator admits users with usher grant add --application " + owner + " --document " + output.ShellQuote(a.Name) +
-			" --to group:NAME"
+		flag := "--app "
+		if owner != application {
+			flag = "--application " + owner + " --document "
+		}
+		text += "; an administrator admits users with usher grant add " + flag + output.ShellQuote(a.Name) + " --to group:NAME"
 	}
 	fmt.Fprintln(c.Stderr, output.Printable(text))
 }

@@ -44,6 +44,7 @@ func auditCommand(p *command.Program) *cli.Command {
 						"exit code is %d if a node that holds entries does not respond.", accessRows, command.ExitIncomplete),
 				Flags: []cli.Flag{
 					command.StringFlag("user", "NAME", "only this user"),
+					command.AppFlag("only this app"),
 					command.StringFlag("document", "DOCUMENT", "only this document; a trailing * matches all names with that prefix"),
 					command.StringFlag("kind", "KIND", "only this kind of event: opened, signed-in, refused, ended or lost"),
 					timeFlag(p, "since",

@@ -28,6 +28,7 @@ func consoleCommand(p *command.Program) *cli.Command {
 		Flags: append([]cli.Flag{
 			command.BoolFlag("no-browser", "only print the link"),
 			command.StringFlag("host", "NAME", "serve the console and the API at this host name on every door"),
+			command.YesFlag(),
 		}, sessions.CertificateFlags("--host")...),
 		Action: p.Action(command.Exactly(0), consoleRun),
 	}

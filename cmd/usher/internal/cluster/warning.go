@@ -42,7 +42,8 @@ func warningCommand(p *command.Program) *cli.Command {
 				Name: "test", Usage: "raise a test warning to check that notifications arrive",
 				Description: "During the test, usher status shows a warning and the metric usher_agent_alarm_test is 1 on all nodes. " +
 					"Every receiver is notified, whatever its filters. The command waits up to ten seconds to report the deliveries. " +
-					"It fails if no receiver was reached, or if there is none and the node's metrics have not been scraped.",
+					"It fails if no receiver was reached, or if there is none and the node's metrics have not been scraped. " +
+					"If only some were reached, the exit code is 6.",
 				Flags: []cli.Flag{command.DurationInRange(command.DurationFlag("for", "how long, at most 1h (default 10m)"),
 					time.Hour), command.BoolFlag("end", "end the test")},
 				Action: p.Action(command.Exactly(0), warningTest),
@@ -143,17 +144,24 @@ func warningTest(c *command.Call) error {
 		}
 		if r := t.MetricsRead; r != nil {
 			o.Line("the metrics of %s were last scraped %s, from %s", output.NodeName(t.Node), c.RelativeTime(r.At), r.From)
-			return
+		} else if len(t.Deliveries()) == 0 { // A cluster with receivers may have no Prometheus.
+			o.Line("warning: the metrics of %s have not been scraped since it started; next: see docs/operate/monitoring.md#prometheus",
+				output.NodeName(t.Node))
 		}
-		o.Line("warning: the metrics of %s have not been scraped since it started; next: see docs/operate/monitoring.md#prometheus",
-			output.NodeName(t.Node))
 	})
-	switch all := t.Deliveries(); {
-	case err != nil, t.Until.IsZero(), slices.ContainsFunc(all, func(d api.Delivery) bool { return d.Delivered }):
+
+	const follow = "run usher warning receiver list to follow the attempts"
+	all := t.Deliveries()
+	failed := slices.DeleteFunc(slices.Clone(all), func(d api.Delivery) bool { return d.Delivered })
+	switch {
+	case err != nil, t.Until.IsZero():
 		return err
-	case len(all) > 0:
-		return command.Failed("run usher warning receiver list to follow the attempts", "the test warning has reached no receiver")
-	case t.MetricsRead == nil:
+	case len(failed) > 0 && len(failed) < len(all):
+		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("the test warning has not reached %d of %d receivers", len(failed), len(all)),
+			follow)
+	case len(failed) > 0:
+		return command.Failed(follow, "the test warning has reached no receiver")
+	case len(all) == 0 && t.MetricsRead == nil:
 		return command.Failed("add one with usher warning receiver add",
 			"the test warning has reached nobody, because there is no receiver")
 	}

@@ -131,6 +131,9 @@ func (a *lineParser) parseFlag(word string) error {
 	if f == nil {
 		f, local = findFlag(a.globals, name), false
 	}
+	if f == nil && word == "--yes" && len(a.commands) == 0 { // A script need not know which commands ask.
+		return nil
+	}
 	if f == nil {
 		return a.unknownFlag(name, word)
 	}

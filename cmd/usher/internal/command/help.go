@@ -188,6 +188,9 @@ func FlagHelp(f cli.Flag) (name, help string) {
 		name, help = name+" "+value, usage
 	}
 	if v := d.GetValue(); d.TakesValue() && v != "" && v != "0" && v != "0s" && v != "[]" {
+		if v == "default" {
+			v = "the one named " + v
+		}
 		help += " (default " + v + ")"
 	}
 	return name, help

@@ -52,7 +52,7 @@ func Command(p *command.Program, create InitFunc) *cli.Command {
 		}, {
 			Name: "license", Usage: "print a sample license with five session seats",
 			Description: "This command needs no cluster. To apply the sample to a cluster that you only try out:\n" +
-				"  usher demo license | usher license apply -",
+				"  usher demo license | usher license apply --yes -",
 			Action: p.PlainAction(demoLicenseRun),
 		}, supervisorCommand(p), {
 			Name: "fill", Usage: "give a cluster of built-in engines the demo's content; the Vagrantfile uses it", Hidden: true,

@@ -24,6 +24,7 @@ func seatCommands(p *command.Program) []*cli.Command {
 			command.StringFlag("user", "NAME", "filter by user"),
 			command.StringFlag("kind", "KIND", "filter by kind of seat: named, document, session or usage"),
 			command.StringFlag("node", "NODE", "only seats with sessions on this node"),
+			command.AppFlag("only seats for this app"),
 			command.StringFlag("document", "DOCUMENT", "only seats for this document"),
 		}
 	}
@@ -43,6 +44,7 @@ func seatCommands(p *command.Program) []*cli.Command {
 			Name: "assign", Usage: "assign a named seat or a document seat to a user, or named seats to a group", ArgsUsage: "[USER]",
 			Description: "For example:\n  usher license assign 'CORP\\ada' --document sales\n  usher license assign --group finance",
 			Flags: []cli.Flag{
+				command.AppFlag("assign a seat for this app only"),
 				command.StringFlag("document", "DOCUMENT", "assign a seat for this document only"), command.StringFlag("group", "GROUP",
 					"give each member of this group a named seat at sign-in, until they leave the group"),
 				command.StringFlag("file", "FILE", "assign seats to all users in this file, one on each line, or to none; - is standard input"),
@@ -60,6 +62,7 @@ func seatCommands(p *command.Program) []*cli.Command {
 				"With --group, the group's members stop getting seats and lose those that they got through the group. This " +
 				"asks for confirmation.",
 			Flags: []cli.Flag{
+				command.AppFlag("release the user's seat for this app instead of the named seat"),
 				command.StringFlag("document", "DOCUMENT", "release the user's seat for this document instead of the named seat"),
 				command.BoolFlag("deleted", "the document was deleted: free all its seats immediately"),
 				command.StringFlag("group", "GROUP", "stop assigning seats to this group, and release the seats assigned through it"),

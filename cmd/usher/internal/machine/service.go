@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
@@ -82,7 +83,8 @@ func (h *Host) logWriters(d *command.Daemon, cfg config.Log, ring *logs.Ring) (t
 	to, asJSON = d.Stderr, ring
 	if cfg.File != "" {
 		if to, err = d.OpenLog(cfg.File); err != nil {
-			return nil, nil, command.Failed("set log.file to a file that the agent's account can write", "open the log: %w", err)
+			return nil, nil, command.Failed("set log.file to a file that the agent's account can write", "open the log: %w",
+				hint.ReadOnly(err, filepath.Dir(cfg.File)))
 		}
 	}
 	if h.service != nil {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
-	"github.com/ushercluster/usher/fsm"
 )
 
 // Duration formats d in its two largest units, such as 3h12m.
@@ -149,8 +148,11 @@ func Audience(a *api.Audience) string {
 	if a == nil {
 		return ""
 	}
-	first := excerpt.List(a.To, 10, ", ")
-	parts := []string{cmp.Or(map[string]string{"": "no one", fsm.ToSignedIn: "every account"}[first], first)}
+	if len(a.To) == 0 && a.Varies {
+		return "only its granted documents or paths"
+	}
+
+	parts := []string{cmp.Or(excerpt.List(a.To, 10, ", "), "no one")}
 	for _, list := range a.Also {
 		parts = append(parts, excerpt.List(list, 10, " or "))
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // The functions in this file comment on a command that has succeeded, so they do not fail if a request does.
@@ -38,6 +39,8 @@ func PrintAudience(c *command.Call, application, document, path string) error {
 	what := "application " + application
 	if document == "*" {
 		document = "" // Most applications have no documents, and their pages open with any grant.
+	} else if document != "" && application == fsm.AppsEngine {
+		what = "app " + document
 	} else if document+path != "" {
 		what = document + path + " in " + what
 	}

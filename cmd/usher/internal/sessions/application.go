@@ -267,11 +267,15 @@ func applicationList(c *command.Call) error {
 	row := func(a api.Application, hosts, engines string) []string {
 		return []string{a.Name, hosts, engines, state(a), output.Audience(statuses[a.Name].OpenTo)}
 	}
+
+	var fallback [][]string
+	if !statuses[fsm.DefaultApplication].Unused {
+		fallback = append(fallback, row(api.Application{Name: fsm.DefaultApplication}, "all others", "all others"))
+	}
 	return command.PrintList(c, c.API.Applications, []string{"APPLICATION", "HOSTS", "ENGINES", "STATE", "ACCESS"},
 		func(a api.Application) []string {
 			return row(a, strings.Join(a.Hosts, ", "), strings.Join(a.Engines, ", "))
-		},
-		row(api.Application{Name: fsm.DefaultApplication}, "all others", "all others"))
+		}, fallback...)
 }
 
 // applicationStatuses returns the status of each application for output that people read. It is empty if the request fails,
@@ -336,7 +340,10 @@ func applicationPrint(c *command.Call, a api.Application) error {
 		slices.Sort(names)
 		found := "no engine matches; usher engine list shows all engines"
 		if len(names) > 0 {
-			found = fmt.Sprintf("now %d: %s", len(names), strings.Join(slices.Compact(names), ", "))
+			found = output.Plural(len(names), "engine") + " in the cluster"
+		}
+		if names = slices.Compact(names); len(names) > 0 && !slices.Equal(names, a.Engines) { // Patterns do not tell the names.
+			found += ", named " + strings.Join(names, ", ")
 		}
 		o.Facts(
 			"application", a.Name,

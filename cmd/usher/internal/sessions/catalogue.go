@@ -24,10 +24,11 @@ func catalogueCommand(p *command.Program) *cli.Command {
 		Subcommands: []*cli.Command{
 			{Name: "list", Usage: "list the documents with titles, categories and pictures", Action: p.Action(command.Exactly(0), catalogueList)},
 			{
-				Name: "set", Usage: "set a document's title, description, category or picture", ArgsUsage: "DOCUMENT",
-				Description: "For example:\n  usher catalogue set apps:sales --title 'Sales today' --category Finance\nOmitted flags " +
+				Name: "set", Usage: "set a document's title, description, category or picture", ArgsUsage: "[DOCUMENT]",
+				Description: "For example:\n  usher catalogue set --app sales --title 'Sales today' --category Finance\nOmitted flags " +
 					"keep their values.",
 				Flags: []cli.Flag{
+					command.AppFlag("a deployed app, instead of DOCUMENT"),
 					command.StringFlag("title", "TEXT", "title to show instead of the document's name"),
 					command.StringFlag("text", "TEXT", "one-line description"),
 					command.StringFlag("category", "TEXT", "category under which the portal lists the document"),
@@ -35,7 +36,7 @@ func catalogueCommand(p *command.Program) *cli.Command {
 					command.BoolFlag("hidden",
 						"hide the document in the portal, although users can still open it; --hidden=false shows it again"),
 				},
-				Action: p.Action(command.Exactly(1), catalogueSet),
+				Action: p.Action(command.Between(0, 1), catalogueSet),
 			},
 			{
 				Name: "import", Usage: "import catalogue entries from a file", ArgsUsage: "FILE",
@@ -44,9 +45,10 @@ func catalogueCommand(p *command.Program) *cli.Command {
 				Action: p.Action(command.Exactly(1), catalogueImport),
 			},
 			{
-				Name: "remove", Usage: "remove a document's catalogue entry", ArgsUsage: "DOCUMENT",
+				Name: "remove", Usage: "remove a document's catalogue entry", ArgsUsage: "[DOCUMENT]",
 				Description: "The portal still lists the document by its name if a task, library or engine refers to it.",
-				Action:      p.Action(command.Exactly(1), catalogueRemove),
+				Flags:       []cli.Flag{command.AppFlag("a deployed app, instead of DOCUMENT")},
+				Action:      p.Action(command.Between(0, 1), catalogueRemove),
 			},
 		},
 	}
@@ -62,11 +64,15 @@ func catalogueList(c *command.Call) error {
 func pictureText(e api.CatalogueEntry) string { return strings.TrimPrefix(e.PictureType, "image/") }
 
 func catalogueSet(c *command.Call) error {
+	key, err := c.DocumentArg()
+	if err != nil {
+		return err
+	}
 	change, err := catalogueChange(c)
 	if err != nil {
 		return err
 	}
-	old, err := command.InvokeWith(c, c.API.CatalogueEntry, c.Arg(0))
+	old, err := command.InvokeWith(c, c.API.CatalogueEntry, key)
 	only := api.IfMatch(old.Etag)
 	switch {
 	case command.IsCode(err, api.CodeNotFound):
@@ -84,7 +90,7 @@ func catalogueSet(c *command.Call) error {
 	}
 	change.CatalogueSpec = old.CatalogueSpec
 	e, err := command.Request(c, func(ctx context.Context) (api.CatalogueEntry, error) {
-		return c.API.PutCatalogueEntry(ctx, c.Arg(0), change, only)
+		return c.API.PutCatalogueEntry(ctx, key, change, only)
 	})
 	if err != nil {
 		return err
@@ -179,7 +185,11 @@ func readCatalogue(c *command.Call, path string) (all api.List[api.CatalogueEntr
 }
 
 func catalogueRemove(c *command.Call) error {
-	e, err := command.InvokeWith(c, c.API.CatalogueEntry, c.Arg(0))
+	key, err := c.DocumentArg()
+	if err != nil {
+		return err
+	}
+	e, err := command.InvokeWith(c, c.API.CatalogueEntry, key)
 	if err != nil {
 		return err
 	}

@@ -34,6 +34,7 @@ type Certificates struct {
 	roots    map[string]string // for those that a private CA certifies: the fingerprint of its root
 	created  []string          // the domains of the private CAs that have just been created
 	replaced []string          // the hosts whose certificates --private-ca replaces
+	unused   []string          // the same for certificates that no door serves, so that nobody needs to be asked
 }
 
 // PrepareCertificates finds a CA for each of the lowercase hosts. It asks about the terms of Let's Encrypt if they are needed and not
@@ -195,9 +196,12 @@ func prepareWiderRoot(c *command.Call, have []api.DoorCertificate, host, present
 // for the change.
 func (h *Certificates) comparePresent(have []api.DoorCertificate, host string) {
 	i := slices.IndexFunc(have, func(x api.DoorCertificate) bool { return x.Name == doorcerts.RowName(host) && !x.Expires.IsZero() })
+	wantsChange := doorcerts.Within(host, strings.ToLower(h.c.CLI.String("private-ca")))
 	switch {
 	case i < 0 || have[i].Root == h.roots[host]:
-	case doorcerts.Within(host, strings.ToLower(h.c.CLI.String("private-ca"))):
+	case wantsChange && have[i].State == api.CertificateUnused:
+		h.unused = append(h.unused, host)
+	case wantsChange:
 		h.replaced = append(h.replaced, host)
 	case !have[i].NextOrder.IsZero(): // Otherwise its CA no longer exists.
 		h.roots[host] = have[i].Root
@@ -230,7 +234,7 @@ func (h Certificates) AwaitCertificates(stored string) error {
 	h.KeepRoots()
 	c := h.c
 	err := c.Do(func(ctx context.Context) (err error) {
-		for _, host := range h.replaced {
+		for _, host := range slices.Concat(h.replaced, h.unused) {
 			err = cmp.Or(err, c.API.RemoveCertificate(ctx, doorcerts.RowName(host)))
 		}
 		for _, host := range h.failed { // The cause may have been fixed, so do not wait for the backoff.

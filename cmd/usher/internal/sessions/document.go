@@ -26,8 +26,8 @@ func documentCommand(p *command.Program) *cli.Command {
 				Action: p.Action(command.Exactly(1), documentShow),
 			},
 			{
-				Name: "log", Usage: "show the latest output of an app on all nodes", ArgsUsage: "DOCUMENT",
-				Description: "For example:\n  usher document log apps:sales",
+				Name: "log", Usage: "show the latest output of a document on all nodes", ArgsUsage: "DOCUMENT",
+				Description: "This needs an engine that keeps a log for each document. For a deployed app, use usher app log.",
 				Flags:       []cli.Flag{command.WithDefaultInt(command.IntFlag("lines", "number of lines, 1 to 1000"), 100)},
 				Action:      p.Action(command.Exactly(1), documentLog),
 			},

@@ -328,7 +328,8 @@ func routeRow(e api.RouteEngine) []string {
 // requestFlags returns the flags that describe a hypothetical request.
 func requestFlags() []cli.Flag {
 	return []cli.Flag{
-		command.StringFlag("document", "DOCUMENT", "key of the requested document, such as apps:sales"),
+		command.AppFlag("the requested app"),
+		command.StringFlag("document", "DOCUMENT", "key of the requested document, as APPLICATION:NAME"),
 		command.StringFlag("user", "USER", "name of the user"),
 		command.StringFlag("client", "ADDRESS", "address that the request comes from"),
 		command.StringFlag("path", "PATH", "path of the request"),

@@ -32,6 +32,7 @@ func sessionCommand(p *command.Program) *cli.Command {
 				Flags: append([]cli.Flag{
 					command.StringFlag("node", "NODE", "filter by node"),
 					command.StringFlag("engine", "ENGINE", "filter by engine"),
+					command.AppFlag("filter by app"),
 					command.StringFlag("document", "DOCUMENT", "filter by document"),
 					command.StringFlag("user", "USER", "filter by user"),
 					command.StringFlag("application", "NAME", "filter by application"),

@@ -469,8 +469,13 @@ func noteOpenPages(c *command.Call, a api.App, effect, ifScript string) {
 	if a.Refresh != nil {
 		effect += ifScript
 	}
-	fmt.Fprintf(c.Stderr, "open pages of %s %s\nto end them, run usher session close for each session in usher session list --document %s\n",
-		a.Name, effect, output.ShellQuote(a.Document))
+
+	filter := "--app " + output.ShellQuote(a.Name)
+	if a.Document != api.AppKey(a.Name) {
+		filter = "--document " + output.ShellQuote(a.Document)
+	}
+	fmt.Fprintf(c.Stderr, "open pages of %s %s\nto end them, run usher session close for each session in usher session list %s\n",
+		a.Name, effect, filter)
 }
 
 func secretList(c *command.Call) error {

@@ -1,0 +1,16 @@
+package hint
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+)
+
+// ReadOnly adds the usual remedy to the error of a read-only file system, which is how systemd's sandbox appears to the agent. It
+// returns any other error unchanged.
+func ReadOnly(err error, dir string) error {
+	if !errors.Is(err, syscall.EROFS) {
+		return err
+	}
+	return fmt.Errorf("%w; under systemd, the directory must exist, and the unit needs ReadWritePaths=%s (systemctl edit usher)", err, dir)
+}

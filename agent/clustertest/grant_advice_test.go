@@ -84,7 +84,7 @@ func TestGrantThatMissesItsRequestsWarnsWithThePatternThatWorks(t *testing.T) {
 			File: []byte("grants:\n  q: {application: wiki, path: '/a?b=c', reach: path, to: [user:cy]}\n"),
 		})
 		testkit.OK(t, err)
-		expectText(t, "a cluster file", plan.Warnings, "grant q can never match", "!now refused")
+		expectText(t, "a cluster file", plan.Warnings, "grant q can never match", "!which was open to")
 
 		form := url.Values{"application": {"wiki"}, "path": {"/b?c=d"}, "to": {"user:cy"}}
 		expectText(t, "the console", c.consolePage("new-grant", form), "not matched against the query ?c=d", "cannot be reserved", "!is saved")
@@ -103,11 +103,11 @@ func TestWiderGrantNamesWhatItOpensAndSucceedsForScripts(t *testing.T) {
 		file := api.ClusterApply{File: []byte("grants:\n  hr: {application: wiki, document: hr, to: [group:staff]}\n")}
 		plan, err := client.ApplyCluster(ctx, file)
 		testkit.OK(t, err)
-		expectText(t, "a first grant in a file", plan.Warnings, "now refused at the application, unless a grant admits them: every account")
+		expectText(t, "a first grant in a file", plan.Warnings, "only users with a grant can now open the application, which was open to: signed-in")
 
 		all := api.GrantSpec{Application: "wiki", Document: "*", To: []string{"signed-in"}}
 		_, err = client.PutGrant(ctx, "all", all, api.Widen(api.WidenNever))
-		expectText(t, "a caller who wants to be asked", err, "this opens hr, which grant hr reserves, to every account")
+		expectText(t, "a caller who wants to be asked", err, "this opens hr, which grant hr reserves, to signed-in")
 		form := url.Values{"application": {"wiki"}, "document": {"*"}, "to": {"signed-in"}, "name": {"all"}}
 		expectText(t, "the console", c.consolePage("new-grant", form), "opens hr", "although it widens access")
 
@@ -116,11 +116,11 @@ func TestWiderGrantNamesWhatItOpensAndSucceedsForScripts(t *testing.T) {
 		if err != nil || len(plan.Widens) > 0 {
 			t.Errorf("a cluster file widens %v (%v), want it to need no --widen", plan.Widens, err)
 		}
-		expectText(t, "a cluster file", plan.Warnings, "newly admitted to hr, which grant hr had reserved: every account")
+		expectText(t, "a cluster file", plan.Warnings, "newly admitted to hr, which grant hr had reserved: signed-in")
 
 		form.Set("widen", "on")
 		expectText(t, "the console with consent", c.consolePage("new-grant", form),
-			"This opens hr, which the grant hr had reserved, to: every account.", "This opens the whole application to: every account.")
+			"This opens hr, which the grant hr had reserved, to: signed-in.", "This opens the whole application to: signed-in.")
 		if a, err := client.Audience(ctx, "wiki", "", ""); err != nil || a.Varies {
 			t.Errorf("the audience is %+v (%v), want one that does not vary", a, err)
 		}
@@ -151,7 +151,7 @@ func TestPathOfAnAppIsReservedBeforeItIsDeployed(t *testing.T) {
 
 		wide := api.GrantSpec{Application: "wiki", Path: "/*", To: []string{"signed-in"}}
 		_, err := c.Node(1).API().PutGrant(t.Context(), "wide", wide, api.Widen(api.WidenNever))
-		expectText(t, "a wider grant", err, "this opens /payroll/*, which grant payroll reserves, to every account")
+		expectText(t, "a wider grant", err, "this opens /payroll/*, which grant payroll reserves, to signed-in")
 
 		c.grantWiki("wide", wide)
 		g := c.grantWiki("bonus", api.GrantSpec{Path: "/bonus/*", To: []string{"group:staff"}})

@@ -110,7 +110,7 @@ func TestDocumentGrantNeedsConsentIfItOpensAReservedApplication(t *testing.T) {
 		expectRefusal("with empty patterns")
 		c.putSite("wiki", "wiki.example", "door.https", "true", "door.document_patterns", "/doc/{document}", "sign_in.access", "granted")
 		page := c.consolePage("new-grant", url.Values{"application": {"wiki"}, "document": {"holidays"}, "to": {"anyone"}})
-		const want = "This opens every address that names no document and no granted path to: anonymous users, every account."
+		const want = "This opens every address that names no document and no granted path to: anyone, signed-in."
 		if !strings.Contains(page, want) {
 			t.Errorf("with patterns of its own, want the console to say %q, but it says: %s", want, page)
 		}

@@ -112,7 +112,7 @@ func TestAppCommandsSayWhatAChangeLoses(t *testing.T) {
 	alone := idle
 	alone.Nodes = []api.AppNode{{Users: 2, Running: []api.AppVersion{{Alone: true, Users: 2}}}}
 
-	const endPages = "usher session close for each session in usher session list --document apps:sales"
+	const endPages = "usher session close for each session in usher session list --app sales"
 	for _, tt := range []struct {
 		line  string
 		app   api.App

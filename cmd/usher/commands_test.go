@@ -492,10 +492,6 @@ func commandErrors() []errorCase {
 			failed := &[]api.Delivery{{Receiver: "chat", Failure: "no response yet"}}
 			a.on("POST /v1/warnings/test", api.AlarmTest{Node: ref(id1, "bi-1"), Until: commandtest.Ago(-time.Minute), Receivers: failed})
 		}},
-		{"warning-test-partly-delivered", []string{"warning", "test"}, func(a *fakeAPI) {
-			some := &[]api.Delivery{{Receiver: "chat", Delivered: true}, {Receiver: "pager", Failure: "status 500"}}
-			a.on("POST /v1/warnings/test", api.AlarmTest{Node: ref(id1, "bi-1"), Until: commandtest.Ago(-time.Minute), Receivers: some})
-		}},
 		{"warning-test-no-receiver", []string{"warning", "test"}, func(a *fakeAPI) {
 			a.on("POST /v1/warnings/test", api.AlarmTest{Node: ref(id1, "bi-1"), Until: commandtest.Ago(-time.Minute)})
 		}},

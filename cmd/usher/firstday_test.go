@@ -30,7 +30,7 @@ func TestAppFlagSendsTheSameRequestsAsTheDocument(t *testing.T) {
 	cases := map[string]struct{ rest, long string }{
 		"audit access":       {"", key},
 		"session list":       {"", key},
-		"rule test":          {"", key},
+		"rule test":          {" --condition true", key},
 		"route explain":      {"", key},
 		"license seats":      {"", key},
 		"license quarantine": {"", key},

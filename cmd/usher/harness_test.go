@@ -580,7 +580,7 @@ func (a *fakeAPI) fillRules() {
 	a.on("POST /v1/warnings/acknowledge", seen)
 	a.on("POST /v1/warnings/silence", silent)
 	a.on("POST /v1/warnings/test", api.AlarmTest{Receivers: &[]api.Delivery{
-		{Receiver: "chat", Delivered: true}, {Receiver: "ops", Delivered: true},
+		{Receiver: "chat", Failure: "the webhook responded with 404 Not Found"}, {Receiver: "ops", Delivered: true},
 	},
 		Node: ref(id1, "bi-1"), Until: commandtest.Ago(-10 * time.Minute),
 		MetricsRead: &api.TokenUse{At: commandtest.Ago(time.Minute), From: "192.0.2.9"}})

@@ -75,7 +75,7 @@ func TestLoginSendsNoCredentialBeforeTheRootIsTrusted(t *testing.T) {
 	first := s.certify(t, "127.0.0.1")
 	expect("without a login", "", "run usher login "+host, "whoami", "--address", s.URL, "--token-file", file)
 	expect("in a script", "", "add --fingerprint", login...)
-	expect("with --yes", "", "--yes", append(login, "--yes")...)
+	expect("with --yes", "", "add --fingerprint", append(login, "--yes")...)
 	expect("declined", "n\n", first, login...)
 	expect("a wrong fingerprint", "y\n", "does not have that fingerprint", append(login, "--fingerprint", strings.Repeat("0", 64))...)
 	expect("a SHA-1 thumbprint", "y\n", "64 hexadecimal digits", append(login, "--fingerprint", strings.Repeat("0", 40))...)

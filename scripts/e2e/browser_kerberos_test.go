@@ -150,7 +150,7 @@ func TestKerberosTicketSignsBrowserInWithoutPrompt(t *testing.T) {
 	form := outside.Open("about:blank")
 	form.Do("Page.navigate", map[string]any{"url": address + "/doc/sales"}, nil)
 	form.Until("document.forms[0] && !document.forms[0].hidden && document.querySelectorAll('link[rel=prefetch]').length === 2")
-	if got := form.Eval("violations.filter(v => !v.startsWith('img-src data')).join()"); got != `""` {
+	if got := form.Eval("violations.join()"); got != `""` {
 		t.Errorf("content security policy violations of the form = %s, want none", got)
 	}
 	form.Eval("document.forms[0].username.value = 'ada', document.forms[0].password.value = 'secret', document.forms[0].submit()")

@@ -167,7 +167,7 @@ func (v *request) describeChange(c taskspec.Change) string {
 	}
 	fields := make([]string, len(c.Differences))
 	for i, d := range c.Differences {
-		fields[i] = v.T("%s %s, now %s", strings.ReplaceAll(d.Field, "_", " "), cmp.Or(d.Was, v.T("none")), cmp.Or(d.Is, v.T("none")))
+		fields[i] = v.T("%s from %s to %s", strings.ReplaceAll(d.Field, "_", " "), cmp.Or(d.Was, v.T("none")), cmp.Or(d.Is, v.T("none")))
 	}
 	return v.T("%s will be updated: %s", c.Task, strings.Join(fields, "; "))
 }

@@ -188,10 +188,11 @@ func FlagHelp(f cli.Flag) (name, help string) {
 		name, help = name+" "+value, usage
 	}
 	if v := d.GetValue(); d.TakesValue() && v != "" && v != "0" && v != "0s" && v != "[]" {
+		note := "default " + v
 		if v == "default" {
-			v = "the one named " + v
+			note = "if omitted, the one named default"
 		}
-		help += " (default " + v + ")"
+		help += " (" + note + ")"
 	}
 	return name, help
 }

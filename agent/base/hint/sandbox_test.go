@@ -1,4 +1,4 @@
-package pki
+package hint
 
 import (
 	"io/fs"
@@ -9,7 +9,7 @@ import (
 
 func TestOnlyAReadOnlyDirectoryGetsTheHintForTheUnit(t *testing.T) {
 	for cause, want := range map[error]bool{syscall.EROFS: true, syscall.EACCES: false} {
-		err := explainReadOnly(&fs.PathError{Op: "open", Path: "/data/lock", Err: cause}, "/data")
+		err := ReadOnly(&fs.PathError{Op: "open", Path: "/data/lock", Err: cause}, "/data")
 		if strings.Contains(err.Error(), "ReadWritePaths=/data ") != want {
 			t.Errorf("got %q, want the hint: %t", err, want)
 		}

@@ -66,13 +66,13 @@ func TestDoorPagesShowEscapedBranding(t *testing.T) {
 							t.Errorf("%s lacks %q:\n%s", word, part, a.body)
 						}
 					}
-					if shows := strings.Contains(a.body, "<img") ||
-						strings.Contains(a.header.Get(page.HeaderCSP), "img-src"); shows != (c.look.Logo != "") ||
+					if strings.Contains(a.body, "<img") != (c.look.Logo != "") ||
 						strings.Contains(a.body, "<script") || strings.Contains(a.body, "<header") != (c.look.Title != "") {
 						t.Errorf("%s has a script, or a logo or header that does not match the settings: %v\n%s", word, a.header, a.body)
 					}
-					if policy := a.header.Get(page.HeaderCSP); !strings.HasPrefix(policy, "default-src 'none'") {
-						t.Errorf("%s: policy %q, want default-src 'none' first", word, policy)
+					if policy := a.header.Get(page.HeaderCSP); !strings.HasPrefix(policy, "default-src 'none'") ||
+						!strings.Contains(policy, "img-src data:") {
+						t.Errorf("%s: policy %q, want default-src 'none' first, and the icon allowed", word, policy)
 					}
 				})
 			})

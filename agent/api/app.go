@@ -15,8 +15,13 @@ const AppsLibrary = "apps"
 // AppKey returns the key by which sessions, seats, rules and the catalog know an app as a document.
 func AppKey(app string) string { return appKeyPrefix + app }
 
-// AppOfKey returns the app that a document's key names, if it names one.
-func AppOfKey(key string) (app string, ok bool) { return strings.CutPrefix(key, appKeyPrefix) }
+// DescribeKey returns what messages call the document with a key: "app" and the app's name, or else "document" and the key.
+func DescribeKey(key string) (noun, name string) {
+	if app, isApp := strings.CutPrefix(key, appKeyPrefix); isApp {
+		return "app", app
+	}
+	return "document", key
+}
 
 const appKeyPrefix = "apps:"
 

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
 // commandsWith returns the names of the commands that have a flag, without "usher".
@@ -62,6 +63,27 @@ func TestAppFlagSendsTheSameRequestsAsTheDocument(t *testing.T) {
 		got, want := requestsOf(name+tt.rest+" --app sales"), requestsOf(name+tt.rest+tt.long)
 		if got != want || !strings.Contains(got, "sales") {
 			t.Errorf("usher %s --app sales sends\n%s\nwant\n%s", name, got, want)
+		}
+	}
+}
+
+func TestPrivateCAReplacesTheLeftoverOfARefusedTryWithoutAQuestion(t *testing.T) {
+	leaf := api.DoorCertificate{
+		Name: "a.corp.internal", Source: api.CertificateFromPrivateCA, State: api.CertificateValid, Root: "f0", Expires: commandtest.Now(),
+	}
+	root := api.DoorCertificate{Name: "root:old.internal", Source: api.CertificateIsRoot, Hosts: []string{"old.internal"}, Fingerprint: "f0"}
+
+	for asks, have := range map[bool][]api.DoorCertificate{false: {leaf}, true: {leaf, root}} {
+		f, server := newFixture(t), newFakeAPI(t)
+		server.fillTeam()
+		server.on("GET /v1/certificates", api.List[api.DoorCertificate]{Items: have})
+		server.on("POST /v1/ca/doors/corp.internal", api.PrivateCA{Root: api.PrivateRoot{Fingerprint: "f1"}})
+		f.Vars["USHER_ADDRESS"] = server.URL
+
+		_, _, said := f.Do("console", "--host", "a.corp.internal", "--private-ca", "corp.internal")
+		isReplaced := strings.Contains(server.requests(), "DELETE /v1/certificates/a.corp.internal")
+		if strings.Contains(said, "Replace the present") != asks || isReplaced == asks {
+			t.Errorf("with %d certificates, the command says %q and replaces: %t; want a question: %t", len(have), said, isReplaced, asks)
 		}
 	}
 }

@@ -200,11 +200,7 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 
 // failedWarning returns the warning about an app or another document whose newest version an engine cannot serve.
 func failedWarning(v fsm.View, key string, d inventory.Document) api.Warning {
-	noun, name := "document", key
-	if app, isApp := api.AppOfKey(key); isApp {
-		noun, name = "app", app
-	}
-
+	noun, name := api.DescribeKey(key)
 	text := fmt.Sprintf("%s %s failed on node %s: %s", noun, name, rest.RefOf(v, d.FailedOn).Name, d.Error)
 	next := fmt.Sprintf("see its output with usher %s log %s", noun, hint.POSIX().Quote(name))
 	return overview.NewWarning(api.WarnDocumentFailed, api.WarningObject{Kind: "document", Name: key}, text, next)

@@ -95,8 +95,10 @@ func catalogueSet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
+	noun, name := api.DescribeKey(e.Document)
 	return c.Print(e, func(o *output.Printer) {
-		o.Facts("document", e.Document, "title", e.Title, "text", e.Text, "category", e.Category, "picture", pictureText(e),
+		o.Facts(noun, name, "title", e.Title, "text", e.Text, "category", e.Category, "picture", pictureText(e),
 			"shown", output.YesNo(!e.Hidden))
 	})
 }

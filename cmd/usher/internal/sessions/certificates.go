@@ -34,7 +34,7 @@ type Certificates struct {
 	roots    map[string]string // for those that a private CA certifies: the fingerprint of its root
 	created  []string          // the domains of the private CAs that have just been created
 	replaced []string          // the hosts whose certificates --private-ca replaces
-	unused   []string          // the same for certificates that no door serves, so that nobody needs to be asked
+	unused   []string          // the same for leftovers, whose replacement needs no question
 }
 
 // PrepareCertificates finds a CA for each of the lowercase hosts. It asks about the terms of Let's Encrypt if they are needed and not
@@ -199,13 +199,20 @@ func (h *Certificates) comparePresent(have []api.DoorCertificate, host string) {
 	wantsChange := doorcerts.Within(host, strings.ToLower(h.c.CLI.String("private-ca")))
 	switch {
 	case i < 0 || have[i].Root == h.roots[host]:
-	case wantsChange && have[i].State == api.CertificateUnused:
+	case wantsChange && isLeftOver(have, have[i]):
 		h.unused = append(h.unused, host)
 	case wantsChange:
 		h.replaced = append(h.replaced, host)
 	case !have[i].NextOrder.IsZero(): // Otherwise its CA no longer exists.
 		h.roots[host] = have[i].Root
 	}
+}
+
+// isLeftOver reports whether no user depends on a host's certificate. A refused --https leaves one behind, whose new root is removed again.
+func isLeftOver(have []api.DoorCertificate, x api.DoorCertificate) bool {
+	hasRoot := slices.ContainsFunc(have, func(root api.DoorCertificate) bool { return root.Fingerprint == x.Root })
+	isOrphan := x.Source == api.CertificateFromPrivateCA && !hasRoot && x.NextOrder.IsZero()
+	return isOrphan || x.State == api.CertificateUnused
 }
 
 // ExplainRoots says how users come to trust the hosts of private CAs.

@@ -176,7 +176,7 @@ type Servers struct {
 	Reachable int `json:"reachable"`
 	// BrokenLinks is the number of pairs of reachable voters in which at least one cannot reach the other.
 	BrokenLinks int `json:"broken_links"`
-	// Survives is how many more voters may fail, whichever they are, and still leave a majority whose members all reach each other.
+	// Survives is how many more voters may fail, whichever they are, and still leave voters that reach a majority.
 	Survives int `json:"survives"`
 	// Awaiting is the number of running nodes that are about to become voters.
 	Awaiting int `json:"awaiting,omitempty"`

@@ -103,7 +103,8 @@ func TestWiderGrantNamesWhatItOpensAndSucceedsForScripts(t *testing.T) {
 		file := api.ClusterApply{File: []byte("grants:\n  hr: {application: wiki, document: hr, to: [group:staff]}\n")}
 		plan, err := client.ApplyCluster(ctx, file)
 		testkit.OK(t, err)
-		expectText(t, "a first grant in a file", plan.Warnings, "only users with a grant can now open the application, which was open to: signed-in")
+		expectText(t, "a first grant in a file", plan.Warnings,
+			"only users with a grant can now open the application, which was open to: signed-in")
 
 		all := api.GrantSpec{Application: "wiki", Document: "*", To: []string{"signed-in"}}
 		_, err = client.PutGrant(ctx, "all", all, api.Widen(api.WidenNever))
@@ -177,7 +178,7 @@ func TestPathGrantInsideAClosedAppSaysWhatElseItNeeds(t *testing.T) {
 
 		c.grantWiki("pages", api.GrantSpec{Path: "/report/*", To: []string{"group:staff"}})
 		g = c.grantWiki("public", api.GrantSpec{Document: "report", To: []string{"anyone"}})
-		expectText(t, "opening the document", grant.Summary(g.Changes), "admitted to /report/api/* in report: anonymous", "!to report:")
+		expectText(t, "opening the document", grant.Summary(g.Changes), "admitted to /report/api/* in report: anyone", "!to report:")
 		c.users[""].expect("after following the advice", "https://wiki.example/report/api/a", "200")
 		c.users["cy"].expect("after following the advice", "https://wiki.example/report/", "403")
 

@@ -19,12 +19,12 @@ import (
 // linkMap holds, for each node, the bits of the nodes to which its link is cut.
 type linkMap []uint
 
-// holds reports whether a majority of all nodes is outside the set dead, and has no cut link within it.
+// holds reports whether there is a set of nodes outside the set dead, in which each reaches a majority of all nodes, counting itself.
 func (cuts linkMap) holds(dead uint) bool {
 	for set := uint(0); set < 1<<len(cuts); set++ {
 		isConnected := set&dead == 0 && bits.OnesCount(set) > len(cuts)/2
 		for i, cut := range cuts {
-			isConnected = isConnected && (set>>i&1 == 0 || set&cut == 0)
+			isConnected = isConnected && (set>>i&1 == 0 || bits.OnesCount(set&^cut) > len(cuts)/2)
 		}
 		if isConnected {
 			return true

@@ -23,7 +23,8 @@ func withOwnLibrary(t *testing.T) (p *packaged, own string) {
 
 	own = filepath.Join(p.dir, "libraries", "docs")
 	for name, text := range map[string]string{
-		"2030/a.csv": "north", ".usher/past/1": "old", ".usher/library": `{"id": 7, "disk": "010203"}`, "../../libraries.json": `{"7": "AQID"}`,
+		"2030/a.csv": "north", ".usher/past/1": "old",
+		".usher/library": `{"id": 7, "disk": "010203"}`, "../../libraries.json": `{"7": "AQID"}`,
 	} {
 		testkit.OK(t, os.MkdirAll(filepath.Dir(filepath.Join(own, name)), 0o700))
 		commandtest.PutFile(t, filepath.Join(own, name), text, 0o600)

@@ -16,7 +16,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Deps holds the dependencies of this package. All but LockedFor and Locks are required. admin.Config describes those that the agent provides.
+// Deps holds the dependencies of this package. All but LockedFor and Locks are required.
+// admin.Config describes those that the agent provides.
 type Deps struct {
 	Overview         *overview.Service
 	Rand             io.Reader

@@ -669,7 +669,8 @@ byhand() {
   local n as_engine=(setpriv --reuid nobody --regid usher --clear-groups)
   become_ada
   for n in 1 2 3; do
-    expect "n$n has the binary" guest "$n" sh -ec 'dpkg-deb -x /root/usher_*.deb /opt; cp /opt/usr/bin/usher /usr/bin; cp /root/*.deb /home/ada'
+    expect "n$n has the binary" guest "$n" sh -ec 'dpkg-deb -x /root/usher_*.deb /opt; cp /opt/usr/bin/usher /usr/bin'
+    cp "$work"/usher_*.deb "$work/n$n/home/ada"
   done
   run_blocks run_as_ada < <(section reference/install 'Start agents by hand')
   run_command 'usher application add wiki --host wiki.example.com --engine http://127.0.0.1:3000'

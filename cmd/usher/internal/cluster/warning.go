@@ -157,8 +157,8 @@ func warningTest(c *command.Call) error {
 	case err != nil, t.Until.IsZero():
 		return err
 	case len(failed) > 0 && len(failed) < len(all):
-		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("the test warning has not reached %d of %d receivers", len(failed), len(all)),
-			follow)
+		missed := fmt.Errorf("the test warning has not reached %d of %d receivers", len(failed), len(all))
+		return command.NewFailure(command.ExitIncomplete, missed, follow)
 	case len(failed) > 0:
 		return command.Failed(follow, "the test warning has reached no receiver")
 	case len(all) == 0 && t.MetricsRead == nil:

@@ -285,7 +285,7 @@ func (s *Server) postReload(r *http.Request) (result any) {
 	case errors.Is(p.ended, errUnused):
 		return problem(http.StatusConflict, engine.CodeStaleFence, "a later reload or deployment took its place")
 	}
-	return problem(http.StatusInternalServerError, engine.CodeFailed, "the app did not start: "+p.ended.Error()+"; see usher document log")
+	return problem(http.StatusInternalServerError, engine.CodeFailed, "the app did not start: "+p.ended.Error()+"; see usher app log")
 }
 
 // awaitLull waits until an app with one process has no work, because a reload would end its pages. It leaves enough of the reload's time

@@ -579,7 +579,7 @@ func TestDirectProgramFailsIfItsResultsStayOnItsNode(t *testing.T) {
 					t.Errorf("the run ends with %v; want a failure: %t, and no retry", err, fails)
 				}
 				if err != nil {
-					wantText(t, "the error", err.Error(), test.names, "--ignore", "--writes none")
+					wantText(t, "the error", err.Error(), test.names, "--writes", "tasks.md#declared-output")
 				}
 				if after := textsIn(t, a.dir); !maps.Equal(before, after) {
 					t.Errorf("the folder has %v, want nothing undone: %v", after, before)

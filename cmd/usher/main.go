@@ -78,7 +78,7 @@ func addCommands(h *machine.Host) {
 			command.Group("Schedule tasks", tasks.Commands(p)...),
 			command.Group("Replicate files", files.Commands(p)...),
 			command.Group("Migrate from Qlik", migrate.Command(p)),
-			command.Group("Diagnose, back up and recover", append(machine.RepairCommands(h), snapshots.Command(h))...),
+			command.Group("Diagnose, back up and recover", append(machine.RepairCommands(h), snapshots.Commands(h)...)...),
 		)
 	}
 }

@@ -56,7 +56,8 @@ func Routes(d Deps) []rest.Route {
 	}
 	routes = slices.Concat(routes, h.appRoutes(), h.appDataRoutes())
 	for i := range routes {
-		if routes[i].Role == fsm.RoleAuthor { // These routes read or write the content of files.
+		// These routes read, write or look for the content of files.
+		if routes[i].Role == fsm.RoleAuthor || strings.HasSuffix(routes[i].Pattern, "/missing") {
 			routes[i].Elsewhere = otherReplicas
 		}
 	}

@@ -255,9 +255,10 @@ func Unauthenticated(detail string) *api.Problem {
 
 // socketUser is the user that ConnContext found at the other end of a socket connection.
 type socketUser struct {
-	name string
-	role fsm.Role
-	err  error
+	name    string
+	role    fsm.Role
+	err     error
+	relayed bool // the socket is another node's
 }
 
 type socketKey struct{}

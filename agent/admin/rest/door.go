@@ -17,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -25,6 +26,8 @@ import (
 //
 //	client --HTTPS--> door --> ServeDoor --cluster port--> serveRelayed
 //	                           checks the request          checks it again, as if its own door had received it
+//
+// The requests on a node's socket are relayed too. That node vouches for the caller, as it does for the commands that it proposes.
 
 // doorKey is the context key that marks a request from a door. Its value is true if another node has relayed the request.
 type doorKey struct{}
@@ -62,7 +65,7 @@ func (s *Server) refuseNetwork(w http.ResponseWriter, r *http.Request) {
 }
 
 // A relayed request is a POST to relayPath, with the client's headers and body. relayHeader holds the rest: the client's address,
-// the method and the target, separated by spaces.
+// the method and the target, separated by spaces. For a caller on the socket, the query has the user and the role.
 const (
 	relayPath   = "/v1/internal/relay"
 	relayHeader = "X-Usher-Relay"
@@ -71,18 +74,18 @@ const (
 )
 
 func relayRoute() Route {
-	r := RawRoute(http.MethodPost, relayPath, "", "Serve a request that another node's door has received", serveRelayed)
+	r := RawRoute(http.MethodPost, relayPath, "", "Serve a request that another node's door or socket has received", serveRelayed)
 	r.Internal = true
 	return r
 }
 
 // relay passes the request to one of the nodes of Route.Elsewhere, and reports whether it has responded.
 func (c *Call) relay() bool {
-	if relayed, atDoor := c.Ctx.Value(doorKey{}).(bool); c.Route.Elsewhere == nil || !atDoor || relayed {
+	if c.Route.Elsewhere == nil {
 		return false
 	}
-	r, nodes := c.Request, c.Route.Elsewhere(c)
-	if len(nodes) == 0 {
+	r, target, nodes := c.Request, c.relayTarget(), c.Route.Elsewhere(c)
+	if target == "" || len(nodes) == 0 {
 		return false
 	}
 	connection, header := http.NewResponseController(c.Writer), r.Header.Clone()
@@ -90,7 +93,7 @@ func (c *Call) relay() bool {
 	header.Del("Expect")
 	header.Set(relayHeader, r.RemoteAddr+" "+r.Method+" "+r.URL.RequestURI())
 	req := &upstream.Request{
-		Method: http.MethodPost, Target: relayPath, Host: r.Host, Header: header, Once: true,
+		Method: http.MethodPost, Target: target, Host: r.Host, Header: header, Once: true,
 		Body: steadyBody{r.Body, connection}, ContentLength: r.ContentLength, HeadTimeout: relaySilence, AnswerIdle: relaySilence,
 		StopBody: func() { _ = connection.SetReadDeadline(time.Unix(1, 0)) },
 	}
@@ -106,6 +109,20 @@ func (c *Call) relay() bool {
 		break
 	}
 	return true
+}
+
+// socketRelayLevel is the feature level from which all nodes serve the callers of other nodes' sockets.
+const socketRelayLevel = 17
+
+// relayTarget returns the target of the relayed request, or "" if this request must be served here.
+func (c *Call) relayTarget() string {
+	if relayed, atDoor := c.Ctx.Value(doorKey{}).(bool); atDoor && !relayed {
+		return relayPath
+	}
+	if u, ok := c.Ctx.Value(socketKey{}).(socketUser); ok && !u.relayed && c.Backend().View().FeatureLevel() >= socketRelayLevel {
+		return relayPath + "?" + url.Values{"user": {u.name}, "role": {string(u.role)}}.Encode()
+	}
+	return ""
 }
 
 // relayTo sends a node's response to the client. It gives up before relaySilence if gossip declares the node failed.
@@ -159,7 +176,7 @@ func (c *Call) copyResponse(resp *upstream.Response) {
 	}
 }
 
-// serveRelayed serves a request that another node has relayed. It trusts that node only for the client's address.
+// serveRelayed serves a request that another node has relayed. For a door's client, it trusts that node only for the address.
 func serveRelayed(c *Call) {
 	parts := strings.SplitN(c.Request.Header.Get(relayHeader), " ", 3)
 	target, err := url.ParseRequestURI(parts[len(parts)-1])
@@ -167,7 +184,14 @@ func serveRelayed(c *Call) {
 		c.Fail(Malformed(relayHeader+" is malformed", ""))
 		return
 	}
-	r := c.Request.Clone(context.WithValue(c.Ctx, doorKey{}, true))
+
+	ctx, handler := context.WithValue(c.Ctx, doorKey{}, true), c.s.tcp
+	if q := c.Request.URL.Query(); q.Has("user") {
+		ctx = context.WithValue(c.Ctx, socketKey{}, socketUser{name: q.Get("user"), role: fsm.Role(q.Get("role")), relayed: true})
+		handler = c.s.socket
+	}
+
+	r := c.Request.Clone(ctx)
 	r.RemoteAddr, r.Method, r.RequestURI, r.URL, r.TLS = parts[0], parts[1], parts[2], target, &tls.ConnectionState{HandshakeComplete: true}
-	c.s.tcp.ServeHTTP(c.Writer, r)
+	handler.ServeHTTP(c.Writer, r)
 }

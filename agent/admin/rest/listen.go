@@ -34,7 +34,7 @@ func (s *Server) ServeLocal(ctx context.Context, ln net.Listener) error {
 		if err != nil {
 			s.log.Warn().Err(err).Msg("caller on the socket refused")
 		}
-		return context.WithValue(ctx, socketKey{}, socketUser{name, role, err})
+		return context.WithValue(ctx, socketKey{}, socketUser{name: name, role: role, err: err})
 	}})
 }
 

@@ -32,7 +32,7 @@ type Route struct {
 	Streams     bool        // the response is an endless stream, which has no deadline and its own metrics
 	query       []parameter // parameters in addition to the standard ones
 
-	// Elsewhere, if it is set, returns the nodes that can serve a request if this one cannot. A request that has come through a door is
+	// Elsewhere, if it is set, returns the nodes that can serve a request if this one cannot. A request from a door or the socket is
 	// relayed to the first of them that accepts a connection.
 	Elsewhere func(*Call) []peer.ID
 

@@ -266,6 +266,9 @@ func (c *Call) admit() error {
 	if err := c.checkScope(); err != nil {
 		return err
 	}
+	if u, _ := c.Ctx.Value(socketKey{}).(socketUser); u.relayed && c.Route.Elsewhere == nil {
+		return NewProblem(http.StatusForbidden, api.CodeDenied, "this request cannot be relayed", "")
+	}
 	remote := c.Origin == OriginTCP && (c.AtDoor() || !isLoopback(c.Request.RemoteAddr))
 	if c.Route.Local && remote || c.Route.noDoor && c.AtDoor() {
 		return NewProblem(http.StatusForbidden, api.CodeDenied, "this is only available on the agent's own machine",

@@ -145,16 +145,8 @@ func (s *Saver) backUp(ctx context.Context, interval time.Duration) (time.Time, 
 // keyOf returns the ID of the recovery key that opens a snapshot, which is empty if an older version saved it. ok is false if the file
 // is unreadable.
 func keyOf(path string) (id string, ok bool) {
-	f, err := os.Open(path)
-	if err != nil {
-		return "", false
-	}
-	defer f.Close()
-	r, err := backup.NewReader(f)
-	if err != nil {
-		return "", false
-	}
-	return r.Header().RecoveryKeyID, true
+	h, err := headerOf(path)
+	return h.RecoveryKeyID, err == nil
 }
 
 // pruneAll removes unfinished library backups, and the snapshots and library backups that exceed snapshot.keep.

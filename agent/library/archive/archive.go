@@ -11,6 +11,7 @@
 package archive
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -72,6 +73,8 @@ type Manifest struct {
 // Archive is an open backup directory. It is not safe for concurrent use.
 type Archive struct {
 	Manifest
+	Base *Archive // if not nil, an earlier backup from which Link takes files
+
 	dir     string
 	makeDir func(string) error
 	byPlace map[string]File
@@ -148,6 +151,9 @@ func (a *Archive) use(m Manifest) {
 		a.byPlace[f.place()], a.same[f.Content] = f, f
 	}
 }
+
+// Source returns the archive from which Link takes files.
+func (a *Archive) Source() *Archive { return cmp.Or(a.Base, a) }
 
 // Current returns the version that the archive has in files/path.
 func (a *Archive) Current(path string) (File, bool) {

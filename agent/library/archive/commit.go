@@ -34,11 +34,15 @@ func (a *Archive) Bring(f File) string {
 	return a.in(incoming, f.staged())
 }
 
-// Link adds a version to the next Commit by hard-linking an identical file in the archive, for example when a current version has
+// Link adds a version to the next Commit by hard-linking an identical file of Source, for example when a current version has
 // become a past one. It reports whether it succeeded.
 func (a *Archive) Link(f File) bool {
-	is, ok := a.same[f.Content]
-	if !ok || !is.sameAs(f) || !a.untouched(is) {
+	from := a.Source()
+	is := from.byPlace[f.place()]
+	if !is.sameAs(f) {
+		is = from.same[f.Content]
+	}
+	if !is.sameAs(f) || !from.untouched(is) {
 		return false
 	}
 	to := a.in(incoming, f.staged())
@@ -46,7 +50,7 @@ func (a *Archive) Link(f File) bool {
 		return false
 	}
 	os.Remove(to) //nolint:errcheck // if this fails, so does Link
-	if os.Link(a.in("", is.place()), to) != nil {
+	if os.Link(from.in("", is.place()), to) != nil {
 		return false
 	}
 	a.Bring(f)

@@ -407,6 +407,9 @@ var errLockHeld = errors.New("held by another process")
 // ends, however it ends.
 type Lock struct{ f *os.File }
 
+// LockDir is like Dir.Lock, for a directory that holds no node.
+func LockDir(path string) (*Lock, error) { return (&Dir{path}).Lock() }
+
 // Lock takes the directory's lock, or returns a LockedError at once. The LOCK file remains: if it were
 // removed, two processes could lock two files of the same name.
 func (d *Dir) Lock() (*Lock, error) {

@@ -72,23 +72,8 @@ func nodeRestart(c *command.Call) error {
 			return err
 		}
 	}
-	cluster, err := command.Invoke(c, c.API.Cluster)
+	targets, err := confirmRestarts(c, one.ID)
 	if err != nil {
-		return err
-	}
-	nodes, err := command.ListAll(c, c.API.Nodes)
-	if err != nil {
-		return err
-	}
-	if cluster.FeatureLevel < fsm.StartLevel {
-		return belowStartLevel(cluster.FeatureLevel, nodes.Items)
-	}
-	targets, rises, err := planRestarts(c, nodes.Items, one.ID, cluster.FeatureLevel)
-	if err != nil {
-		return err
-	}
-	announceRestarts(c, targets)
-	if err := c.Confirm("%s", restartQuestion(targets, nodes.Items, rises)); err != nil {
 		return err
 	}
 	var done []restarted
@@ -103,6 +88,45 @@ func nodeRestart(c *command.Call) error {
 		done = append(done, r)
 	}
 	return printRestarts(c, done)
+}
+
+// confirmRestarts checks the nodes, and returns those to restart once the user has agreed. only is the one to restart, or "" for all.
+func confirmRestarts(c *command.Call, only peer.ID) ([]api.Node, error) {
+	cluster, err := command.Invoke(c, c.API.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := command.ListAll(c, c.API.Nodes)
+	if err != nil {
+		return nil, err
+	}
+	if cluster.FeatureLevel < fsm.StartLevel {
+		return nil, belowStartLevel(cluster.FeatureLevel, nodes.Items)
+	}
+
+	targets, rises, err := planRestarts(c, nodes.Items, only, cluster.FeatureLevel)
+	if err != nil {
+		return nil, err
+	} else if len(targets) == 0 {
+		return nil, command.Failed("omit --address", "node %s is not in this cluster", only)
+	}
+	announceRestarts(c, targets)
+	return targets, c.Confirm("%s", restartQuestion(targets, nodes.Items, rises))
+}
+
+// RestartAfter asks, makes a change that needs a restart, and then drains and restarts the node.
+func RestartAfter(c *command.Call, node peer.ID, change func() error) error {
+	targets, err := confirmRestarts(c, node)
+	if err != nil {
+		return err
+	}
+	if err := change(); err != nil {
+		return err
+	}
+
+	n := targets[0]
+	_, err = restartNode(c, n, func() api.Duration { return restartDeadline(c, 0, 1) }, n.Name)
+	return command.ExplainInterrupt(err, n.Name+" may still restart", "usher node activate "+n.Name+" cancels its restart")
 }
 
 // belowStartLevel refuses a restart after which the node would serve no one, and says what may keep the cluster's feature level down.

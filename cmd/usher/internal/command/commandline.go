@@ -293,7 +293,6 @@ const maxSuggestions = 3
 var equivalents = map[string]string{
 	"alert":       "usher warning",
 	"alerts":      "usher warning",
-	"backup":      "usher snapshot save",
 	"force-leave": "usher node remove",
 	"group":       "usher user set USER --add-group GROUP (a group exists as soon as a user is in it)",
 	"info":        "usher status",

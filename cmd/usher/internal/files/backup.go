@@ -34,8 +34,8 @@ func libraryBackupCommand(p *command.Program) *cli.Command {
 	}
 }
 
-// backupResult is what usher library backup prints as JSON.
-type backupResult struct {
+// BackupResult describes the backup of a library. usher library backup prints it as JSON.
+type BackupResult struct {
 	Library     string `json:"library"`
 	Directory   string `json:"directory"`
 	Revision    uint64 `json:"revision"` // the cluster revision that the backup reflects
@@ -47,6 +47,8 @@ type backupResult struct {
 
 	Missing     []string `json:"missing,omitempty"`     // paths whose current version no node has
 	Unpublished []string `json:"unpublished,omitempty"` // paths with newer changes in a node's folder
+
+	listing []api.Option
 }
 
 func libraryBackup(c *command.Call) error {
@@ -59,7 +61,7 @@ func libraryBackup(c *command.Call) error {
 	if c.CLI.Bool("past") {
 		opts = append(opts, api.WithPast())
 	}
-	if err := notInLibrary(dir); err != nil {
+	if err := NotInLibrary(dir); err != nil {
 		return err
 	}
 	l, files, err := consistentListing(c, name, opts...)
@@ -73,39 +75,12 @@ func libraryBackup(c *command.Call) error {
 	if err := confirmReplacing(c, to, l, max(l.Revision, l.Latest), files); err != nil {
 		return err
 	}
-	out := backupResult{Library: name, Directory: dir, Unpublished: warnOfUnpublished(c, l)}
-	for try, someLost := 1, false; ; try++ {
-		files, err = downloadToBackup(c, &out, to, files, someLost)
-		if err == nil {
-			break
-		}
-		if !someLost && command.IsCode(err, api.CodeUnreachable) {
-			someLost = true
-		} else if !command.IsCode(err, api.CodeNotFound) || try >= listTries {
-			return err
-		}
-		// A file was saved so often during the backup that the listed version no longer exists. List the files again; the retry is
-		// quick, because copied files are kept.
-		if l, files, err = consistentListing(c, name, opts...); err != nil {
-			return err
-		}
+	out := BackupResult{Library: name, Directory: dir, Revision: max(l.Revision, l.Latest), Unpublished: unpublished(c, l), listing: opts}
+	for _, path := range out.Unpublished {
+		fmt.Fprintf(c.Stderr, "warning: the backup lacks the unpublished changes of %q\n", path)
 	}
-	out.Revision = max(l.Revision, l.Latest)
-	list := archive.Manifest{Library: name, Revision: out.Revision, Saved: c.Now().UTC(), Files: make([]archive.File, len(files))}
-	for i, f := range files {
-		list.Files[i] = archived(f)
-		out.Files, out.Bytes = out.Files+1, out.Bytes+f.Size
-	}
-	list.Missing = out.Missing
-	list.Unpublished = out.Unpublished
-	for _, path := range out.Missing {
-		// The backup's older version may be the last copy of the file, so keep it.
-		if older, ok := to.Current(path); ok && to.Has(older) {
-			list.Files = append(list.Files, older)
-		}
-	}
-	if err := to.Commit(list); err != nil {
-		return unwritable(fmt.Errorf("finish the backup: %w", err))
+	if err := out.save(c, to, files); err != nil {
+		return err
 	}
 	err = c.PrintState(out, l.Meta, func(o *output.Printer) {
 		o.Line("%s, %s in %s; %s copied, %s", output.Plural(out.Files, "file"), output.Bytes(uint64(out.Bytes)), dir,
@@ -121,8 +96,58 @@ func libraryBackup(c *command.Call) error {
 		fmt.Errorf("incomplete: no reachable node has %q%s", out.Missing[0], andMore(len(out.Missing)-1)), "run usher library status "+name)
 }
 
-// warnOfUnpublished names and returns the files whose latest changes a backup will lack. A failure must not prevent the backup.
-func warnOfUnpublished(c *command.Call, l api.Library) []string {
+// save updates an archive to the listed files, or to a later listing, and records the outcome.
+func (out *BackupResult) save(c *command.Call, to *archive.Archive, files []api.File) error {
+	for try, someLost := 1, false; ; try++ {
+		saved, err := downloadToBackup(c, out, to, files, someLost)
+		if err == nil {
+			return out.commit(c, to, saved)
+		}
+		if !someLost && command.IsCode(err, api.CodeUnreachable) {
+			someLost = true
+		} else if !command.IsCode(err, api.CodeNotFound) || try >= listTries {
+			return err
+		}
+
+		// A file was saved so often during the backup that the listed version no longer exists. List the files again; the retry is
+		// quick, because copied files are kept.
+		if files, err = out.listAgain(c); err != nil {
+			return err
+		}
+	}
+}
+
+// listAgain returns the library's files as they are now, and records their revision.
+func (out *BackupResult) listAgain(c *command.Call) ([]api.File, error) {
+	l, files, err := consistentListing(c, out.Library, out.listing...)
+	out.Revision = max(l.Revision, l.Latest)
+	return files, err
+}
+
+func (out *BackupResult) commit(c *command.Call, to *archive.Archive, files []api.File) error {
+	list := archive.Manifest{
+		Library: out.Library, Revision: out.Revision, Saved: c.Now().UTC(), Files: make([]archive.File, len(files)), Missing: out.Missing,
+		Unpublished: out.Unpublished,
+	}
+	for i, f := range files {
+		list.Files[i] = archived(f)
+		out.Files, out.Bytes = out.Files+1, out.Bytes+f.Size
+	}
+
+	for _, path := range out.Missing {
+		// The backup's older version may be the last copy of the file, so keep it.
+		if older, ok := to.Source().Current(path); ok && (to.Has(older) || to.Link(older)) {
+			list.Files = append(list.Files, older)
+		}
+	}
+	if err := to.Commit(list); err != nil {
+		return unwritable(fmt.Errorf("finish the backup: %w", err))
+	}
+	return nil
+}
+
+// unpublished returns the files whose latest changes a backup would lack. A failure must not prevent the backup.
+func unpublished(c *command.Call, l api.Library) []string {
 	if l.Mode != fsm.ModeFolder {
 		return nil
 	}
@@ -130,14 +155,11 @@ func warnOfUnpublished(c *command.Call, l api.Library) []string {
 	if err != nil || len(paths.Missing) > 0 {
 		fmt.Fprintln(c.Stderr, "warning: not all nodes could be checked for unpublished changes; see usher library status "+l.Name)
 	}
-	for _, path := range paths.Items {
-		fmt.Fprintf(c.Stderr, "warning: the backup lacks the unpublished changes of %q\n", path)
-	}
 	return paths.Items
 }
 
-// notInLibrary returns an error if dir is inside a library's folder, where a backup would be replicated to all nodes.
-func notInLibrary(dir string) error {
+// NotInLibrary returns an error if dir is inside a library's folder, where a backup would be replicated to all nodes.
+func NotInLibrary(dir string) error {
 	for at := dir; ; at = filepath.Dir(at) {
 		if _, err := os.Lstat(filepath.Join(at, fsm.OwnFolder, "library")); err == nil {
 			return command.Failed("choose a directory outside the library", "%s is in the folder of a library", dir)
@@ -149,7 +171,7 @@ func notInLibrary(dir string) error {
 }
 
 // downloadToBackup downloads the files that the backup lacks. It returns all files that the new backup will contain.
-func downloadToBackup(c *command.Call, out *backupResult, to *archive.Archive, files []api.File, someLost bool) ([]api.File, error) {
+func downloadToBackup(c *command.Call, out *BackupResult, to *archive.Archive, files []api.File, someLost bool) ([]api.File, error) {
 	get, err := planBackup(c, to, files)
 	if err != nil {
 		return nil, err
@@ -192,9 +214,7 @@ func consistentListing(c *command.Call, name string, opts ...api.Option) (api.Li
 		if err != nil {
 			return before, nil, err
 		}
-		files, err := api.All(c.Ctx, func(ctx context.Context, page ...api.Option) (api.List[api.File], error) {
-			return c.API.Files(ctx, name, append(page, opts...)...)
-		})
+		files, err := listFiles(c, name, opts...)
 		if err != nil {
 			return before, nil, err
 		}
@@ -210,6 +230,12 @@ func consistentListing(c *command.Call, name string, opts ...api.Option) (api.Li
 	}
 	return api.Library{}, nil, command.Failed("try again when the library is less busy",
 		"library %s changes faster than its files can be listed", name)
+}
+
+func listFiles(c *command.Call, library string, opts ...api.Option) (api.List[api.File], error) {
+	return api.All(c.Ctx, func(ctx context.Context, page ...api.Option) (api.List[api.File], error) {
+		return c.API.Files(ctx, library, append(page, opts...)...)
+	})
 }
 
 // openArchive opens a backup directory for writing, and creates it if necessary.
@@ -290,19 +316,18 @@ func findUnavailable(c *command.Call, library string, get []download, someLost b
 
 // planBackup returns the files that must be downloaded into the backup.
 func planBackup(c *command.Call, to *archive.Archive, files []api.File) ([]download, error) {
-	damaged := map[string]bool{}
+	var damaged map[content.ID]bool
 	if c.CLI.Bool("verify") {
 		var err error
-		if damaged, err = findDamaged(c, to); err != nil {
+		if damaged, err = findDamaged(c, to.Source()); err != nil {
 			return nil, err
 		}
 	}
 	var get []download
 	for _, f := range files {
 		as := archived(f)
-		// Nothing is downloaded if the backup has an intact copy, or can link to one under another name. If any file is
-		// damaged, no link is made, because its source might be the damaged one.
-		if is := to.Has(as); is && !damaged[to.Name(as)] || !is && len(damaged) == 0 && to.Link(as) {
+		// Nothing is downloaded if the backup has an intact copy, or can link to one.
+		if !damaged[as.Content] && (to.Has(as) || to.Link(as)) {
 			continue
 		}
 		get = append(get, download{Path: f.Path, File: to.Bring(as), Size: f.Size, version: f})
@@ -310,8 +335,8 @@ func planBackup(c *command.Call, to *archive.Archive, files []api.File) ([]downl
 	return skipIdentical(c, get) // an interrupted backup may have downloaded some already
 }
 
-// findDamaged reads the whole backup, and returns the names of the files that are unreadable or fail their checksum.
-func findDamaged(c *command.Call, in *archive.Archive) (map[string]bool, error) {
+// findDamaged reads the whole backup, and returns the contents of the files that are unreadable or fail their checksum.
+func findDamaged(c *command.Call, in *archive.Archive) (map[content.ID]bool, error) {
 	type check struct {
 		archive.File
 		bad bool
@@ -328,10 +353,10 @@ func findDamaged(c *command.Call, in *archive.Archive) (map[string]bool, error) 
 		f.bad = err != nil || id != f.Content.String()
 		return ctx.Err()
 	})
-	out := map[string]bool{}
+	out := map[content.ID]bool{}
 	for _, f := range all {
 		if f.bad {
-			out[in.Name(f.File)] = true
+			out[f.Content] = true
 		}
 	}
 	return out, err

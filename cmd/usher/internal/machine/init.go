@@ -125,9 +125,7 @@ func (s *starter) finishInit(c *cli.Context, r setup.InitResult) error {
 		if s.withApps {
 			line += " --apps"
 		}
-		o.Line("\nTo join other machines, run this on each:\n\n  %s", line)
-		o.Line("\nIt asks for this join token (for %s, expires %s):\n\n  %s", output.Plural(r.JoinUses, "machine"),
-			s.RelativeTime(r.JoinExpires), r.JoinToken)
+		s.printJoining(o, line, r.JoinToken, r.JoinUses, r.JoinExpires)
 		if failure == nil {
 			s.printNext(o)
 		}
@@ -135,26 +133,36 @@ func (s *starter) finishInit(c *cli.Context, r setup.InitResult) error {
 	return cmp.Or(failure, err)
 }
 
+func (h *Host) printJoining(o *output.Printer, line, token string, uses int, expires time.Time) {
+	o.Line("\nTo join other machines, run this on each:\n\n  %s", line)
+	o.Line("\nIt asks for this join token (for %s, expires %s):\n\n  %s", output.Plural(uses, "machine"), h.RelativeTime(expires), token)
+}
+
 // PrintNewCluster prints the secrets and next steps for a new cluster.
 func (h *Host) PrintNewCluster(c *cli.Context, cfg config.Config, r setup.InitResult) error {
 	return h.printNewCluster(c, cfg, r, false)
 }
 
-// printNewCluster is PrintNewCluster. If starting is true, the text omits the next steps, which follow after the start.
-func (h *Host) printNewCluster(c *cli.Context, cfg config.Config, r setup.InitResult, starting bool) error {
-	h.Survive(syscall.SIGPIPE) // if the output fails, the cleanup below must still run
+// NewCluster saves the admin token of a new cluster, and returns what must be printed about it.
+func (h *Host) NewCluster(c *cli.Context, cfg config.Config, r setup.InitResult) InitResult {
+	h.Survive(syscall.SIGPIPE) // if the output fails, what follows must still run
 	file, err := saveAdminToken(cfg.DataDir, r.AdminToken)
 	if err != nil {
 		fmt.Fprintf(h.Stderr, "usher: the admin token could not be saved, so write it down now: %v\n", err)
 	}
-	answer := InitResult{
+	return InitResult{
 		ClusterID: r.ClusterID, ClusterName: r.ClusterName, NodeID: string(r.NodeID), NodeName: r.NodeName, ClusterAddr: r.Advertise,
 		DataDir: r.DataDir, AdminToken: r.AdminToken, AdminTokenFile: file, JoinToken: r.JoinToken, JoinUses: r.JoinUses,
 		JoinExpires: r.JoinExpires, RecoveryKey: r.RecoveryKey, Libraries: r.Libraries, ConsoleLink: r.ConsoleLink,
 		JoinCommand: joinLine(hint.For(h.Facts.Windows), r.JoinToken, []string{r.Advertise}, h.isService(c)), HeldTasks: r.Held,
 		Drill: r.Drill,
 	}
-	err = h.Emit(c, answer, func(o *output.Printer) { printInitResult(o, h, c, answer, starting) })
+}
+
+// printNewCluster is PrintNewCluster. If starting is true, the text omits the next steps, which follow after the start.
+func (h *Host) printNewCluster(c *cli.Context, cfg config.Config, r setup.InitResult, starting bool) error {
+	answer := h.NewCluster(c, cfg, r)
+	err := h.Emit(c, answer, func(o *output.Printer) { printInitResult(o, h, c, answer, starting) })
 	if err == nil || r.RecoveryKey == "" {
 		return err
 	}
@@ -167,7 +175,7 @@ func (h *Host) printNewCluster(c *cli.Context, cfg config.Config, r setup.InitRe
 		"no cluster was created, because its recovery key could not be printed: %w", err)
 }
 
-func printInitResult(o *output.Printer, h *Host, c *cli.Context, a InitResult, starting bool) {
+func printClusterFacts(o *output.Printer, a InitResult) {
 	o.Facts(
 		"cluster", a.ClusterName+" ("+a.ClusterID+")",
 		"node", a.NodeName+" ("+a.NodeID+")",
@@ -176,6 +184,10 @@ func printInitResult(o *output.Printer, h *Host, c *cli.Context, a InitResult, s
 		"admin token", a.AdminToken,
 		"saved in", a.AdminTokenFile,
 	)
+}
+
+func printInitResult(o *output.Printer, h *Host, c *cli.Context, a InitResult, starting bool) {
+	printClusterFacts(o, a)
 	if starting {
 		o.Line("\nStore this recovery key in a safe place outside these machines. You need it to restore a snapshot if all nodes are "+
 			"lost, and it is shown only once:\n\n  %s\n", a.RecoveryKey)
@@ -190,21 +202,25 @@ func printInitResult(o *output.Printer, h *Host, c *cli.Context, a InitResult, s
 			"hour:\n\n  %s", a.ConsoleLink)
 	}
 	if a.RecoveryKey == "" { // the cluster was restored from a snapshot
-		o.Line("\nThe snapshot's recovery key also decrypts this cluster's snapshots. If you have replaced that key since, replace it " +
-			"again:\n\n  usher snapshot key rotate")
 		if len(a.Libraries) > 0 {
 			printLibrariesToRestore(o, a.Libraries)
 		}
-		if a.Drill {
-			o.Line("\nThis is a drill: tasks, receivers, ACME orders, edges, license comparisons and automatic backups are on hold. Only " +
-				"if the original cluster is gone, lift the hold:\n\n  usher setting unset cluster.hold\n  usher task resume --all")
-		} else {
-			printHeldTasks(o, a.HeldTasks)
-		}
+		printAfterRestore(o, a)
 		return
 	}
 	o.Line("\nYou need the recovery key to restore a snapshot if all nodes are lost. It is shown only once:\n\n  %s", a.RecoveryKey)
 	o.Line("\nnext: store the recovery key in a safe place outside these machines")
+}
+
+func printAfterRestore(o *output.Printer, a InitResult) {
+	o.Line("\nThe snapshot's recovery key also decrypts this cluster's snapshots. If you have replaced that key since, replace it " +
+		"again:\n\n  usher snapshot key rotate")
+	if a.Drill {
+		o.Line("\nThis is a drill: tasks, receivers, ACME orders, edges, license comparisons and automatic backups are on hold. Only " +
+			"if the original cluster is gone, lift the hold:\n\n  usher setting unset cluster.hold\n  usher task resume --all")
+	} else {
+		printHeldTasks(o, a.HeldTasks)
+	}
 }
 
 // printLibrariesToRestore lists the libraries whose file contents may have to be restored from a separate backup.

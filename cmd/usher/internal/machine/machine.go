@@ -54,6 +54,10 @@ type Host struct {
 	AppsConfig string // the apps engine's file
 	AppsFolder string // the folder that its service serves
 	AppsState  string // that service's state directory
+
+	// Scheduling backups needs the following.
+	DropIns string   // the directory with the drop-ins of the agent's unit
+	Hidden  []string // directories in which the service cannot keep files
 }
 
 // NewHost returns a host for the real machine.
@@ -62,6 +66,7 @@ func NewHost(p *command.Program) *Host {
 		Program: p, Node: systemNode{version: p.Build.Version, createAsOwner: pki.CreateAsOwner}, Examiner: systemExaminer{},
 		Manage: manageService, Listen: net.Listen, AppsConfig: appsConfig, AppsFolder: filepath.Join(agent.SharedLibraryDir, api.AppsLibrary),
 		AppsState: "/var/lib/usher-apps", LibraryDir: agent.SharedLibraryDir,
+		DropIns: "/etc/systemd/system/usher.service.d", Hidden: hiddenFromService,
 	}
 }
 

@@ -203,13 +203,8 @@ func (s *starter) wasRemoved(ctx context.Context) bool {
 }
 
 func (s *starter) startUnits(ctx context.Context, g *command.Progress) error {
-	for _, e := range []fileEdit{s.nodeFile, s.appsFile} {
-		if e.changes() {
-			if err := e.write(); err != nil {
-				return err
-			}
-			fmt.Fprintf(s.Stderr, "updated %s\n", e.path)
-		}
+	if err := s.writeEdits(s.nodeFile, s.appsFile); err != nil {
+		return err
 	}
 	if err := s.moveLibraries(ctx, g); err != nil {
 		return err
@@ -360,7 +355,11 @@ func manageService(ctx context.Context, verb, unit string) error {
 		}
 		return service.Start(ctx)
 	}
-	if out, err := exec.CommandContext(ctx, "systemctl", verb, unit).CombinedOutput(); err != nil {
+	args := []string{verb, unit}
+	if verb == "daemon-reload" { // It rereads all units.
+		args = args[:1]
+	}
+	if out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
 		reason, _, _ := strings.Cut(string(bytes.TrimSpace(out)), "\n")
 		return fmt.Errorf("systemctl %s %s: %w: %s", verb, unit, err, reason)
 	}

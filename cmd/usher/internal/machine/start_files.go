@@ -45,6 +45,19 @@ func planEdit(path string, edit func([]byte) ([]byte, error)) (e fileEdit, err e
 	return e, nil
 }
 
+// writeEdits writes the files that change, and names them.
+func (h *Host) writeEdits(all ...fileEdit) error {
+	for _, e := range all {
+		if e.changes() {
+			if err := e.write(); err != nil {
+				return err
+			}
+			fmt.Fprintf(h.Stderr, "updated %s\n", e.path)
+		}
+	}
+	return nil
+}
+
 // write changes the file in place, so that it keeps its owner and permissions.
 func (e fileEdit) write() error {
 	// After init or join, this process creates files as the agent's user, who must not be able to change a new one.
@@ -55,7 +68,7 @@ func (e fileEdit) write() error {
 	if err != nil {
 		return err
 	}
-	if e.old == nil { // only the file of the apps engine can be new, and that engine has a user of its own
+	if e.old == nil { // A new file is a drop-in, or that of the apps engine, which has a user of its own.
 		err = f.Chmod(0o644)
 	}
 	if err == nil {

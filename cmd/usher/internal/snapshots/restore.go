@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/cmd/usher/internal/cluster"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -37,8 +38,6 @@ func snapshotRestoreCommand(h *machine.Host) *cli.Command {
 		command.BoolFlag("dry-run", "with --all or --only: only show the difference"),
 		cluster.WidenFlag(),
 		command.YesFlag(),
-		command.BoolFlag("drill", "test the snapshot while its cluster still runs: hold tasks, receivers, ACME orders and backups"),
-		command.StringFlag("cluster-name", "NAME", "name of the new cluster (default: the name in the snapshot)"),
 	}
 	return &cli.Command{
 		Name: "restore", Usage: "create a new cluster from a snapshot, or restore settings and tasks in a running one", ArgsUsage: "FILE",
@@ -50,9 +49,24 @@ func snapshotRestoreCommand(h *machine.Host) *cli.Command {
 			"grants, rules, providers, users, libraries and secrets. --all and --only restore those too, like usher cluster " +
 			"apply --prune. If --only names a single object, nothing is removed. The kinds are " +
 			strings.Join(clusterfile.Sections(), ", ") + ".",
-		Flags:  append(flags, command.ConfigFlags("data-dir", "name", "bind", "advertise")...),
+		Flags:  slices.Concat(flags, newClusterFlags(), command.ConfigFlags("data-dir", "name", "bind", "advertise")),
 		Action: func(c *cli.Context) error { return snapshotRestore(h, c) },
 	}
+}
+
+func newClusterFlags() []cli.Flag {
+	return []cli.Flag{
+		command.BoolFlag("drill", "test the snapshot while its cluster still runs: hold tasks, receivers, ACME orders and backups"),
+		command.StringFlag("cluster-name", "NAME", "name of the new cluster (default: the name in the snapshot)"),
+	}
+}
+
+// checkNewCluster checks the argument and the flags of a command that creates a cluster.
+func checkNewCluster(c *cli.Context) error {
+	if err := command.Exactly(1).Check(c); err != nil || !c.IsSet("cluster-name") {
+		return err
+	}
+	return machine.CheckClusterName(c.String("cluster-name"))
 }
 
 func snapshotRestore(h *machine.Host, c *cli.Context) error {
@@ -73,13 +87,8 @@ func snapshotRestore(h *machine.Host, c *cli.Context) error {
 	if c.Bool("over") {
 		return h.Action(command.Exactly(1), restoreInPlace)(c)
 	}
-	if err := command.Exactly(1).Check(c); err != nil {
+	if err := checkNewCluster(c); err != nil {
 		return err
-	}
-	if c.IsSet("cluster-name") {
-		if err := machine.CheckClusterName(c.String("cluster-name")); err != nil {
-			return err
-		}
 	}
 	cfg, err := machine.NodeConfig(h.Program, c)
 	if err != nil {
@@ -91,24 +100,33 @@ func snapshotRestore(h *machine.Host, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	path := c.Args().First()
-	f, err := openSnapshotFile(path)
+	r, err := restoreNode(ctx, h, c, cfg, c.Args().First(), key)
 	if err != nil {
 		return err
 	}
+	return h.PrintNewCluster(c, cfg, r)
+}
+
+// restoreNode makes this machine the first node of a new cluster, with the state in a snapshot file.
+func restoreNode(
+	ctx context.Context, h *machine.Host, c *cli.Context, cfg config.Config, path string, key pki.RecoveryKey,
+) (setup.InitResult, error) {
+	f, err := openSnapshotFile(path)
+	if err != nil {
+		return setup.InitResult{}, err
+	}
 	defer f.Close()
+
 	r, err := h.Node.Restore(ctx, cfg, setup.RestoreOptions{
 		From: f, Key: key, ClusterName: c.String("cluster-name"), By: machine.CurrentUser(), Now: h.Now, Drill: c.Bool("drill"),
 	})
 	switch {
-	case err != nil && machine.IsPermanent(err), err != nil && machine.IsLocked(err), errors.Is(err, config.ErrAdvertise):
-		return machine.InitFailure(cfg, err)
-	case platform.DiskFull(err):
-		return err
-	case err != nil:
-		return unreadableSnapshot(path, err)
+	case err == nil || platform.DiskFull(err):
+		return r, err
+	case machine.IsPermanent(err), machine.IsLocked(err), errors.Is(err, config.ErrAdvertise):
+		return r, machine.InitFailure(cfg, err)
 	}
-	return h.PrintNewCluster(c, cfg, r)
+	return r, unreadableSnapshot(path, err)
 }
 
 // change is a difference between a snapshot and the running cluster.

@@ -1,4 +1,5 @@
-// Package snapshots implements usher snapshot, which saves and restores the cluster's state.
+// Package snapshots implements usher snapshot, which saves and restores the cluster's state, and usher backup and usher restore, which
+// add the libraries.
 package snapshots
 
 import (
@@ -28,8 +29,12 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 )
 
-// Command returns usher snapshot.
-func Command(h *machine.Host) *cli.Command {
+// Commands returns usher backup, usher restore and usher snapshot.
+func Commands(h *machine.Host) []*cli.Command {
+	return []*cli.Command{backupCommand(h), restoreCommand(h), snapshotCommand(h)}
+}
+
+func snapshotCommand(h *machine.Host) *cli.Command {
 	return &cli.Command{
 		Name: "snapshot", Usage: "save, inspect and restore the cluster's state",
 		Subcommands: []*cli.Command{
@@ -220,7 +225,8 @@ func download(c *command.Call, f *os.File) error {
 	}}, opts...)
 	g.Done()
 	if err != nil && c.Explain(err).Code == command.ExitNoQuorum {
-		return command.NewFailure(command.ExitNoQuorum, err, "add --stale to save this node's state, which may lack the latest changes")
+		return command.NewFailure(command.ExitNoQuorum, err,
+			"usher snapshot save FILE --stale saves this node's state, which may lack the latest changes")
 	}
 	if err != nil {
 		return err

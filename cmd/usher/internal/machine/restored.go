@@ -1,0 +1,64 @@
+package machine
+
+import (
+	"context"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/base/hint"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+// PlanRestoredStart checks that the service can start with a restored node, and returns the function that starts it. That is nil if
+// there is no service. hasApps says whether the cluster has apps, for which it may set the flag --apps.
+func (h *Host) PlanRestoredStart(c *cli.Context, cfg config.Config, hasApps bool) (func(context.Context) error, error) {
+	if !h.isService(c) && !c.Bool("apps") {
+		return nil, nil
+	}
+
+	// The node's own file, if it has been brought back, says whether this machine ran apps.
+	file, err := planEdit(h.DefaultConfig, func(file []byte) ([]byte, error) { return file, nil })
+	if err != nil {
+		return nil, err
+	}
+	has, _ := config.Load("the file", file.old) // cfg was read from it.
+	ranApps := hasAppsEngine(file.old) || hasApps && len(has["engines"].Texts) == 0
+	if ranApps && !c.IsSet("apps") && !h.Facts.Windows {
+		if err := c.Set("apps", "true"); err != nil {
+			return nil, err
+		}
+	}
+
+	s, err := h.planStart(c, cfg, true)
+	if err != nil {
+		return nil, err
+	}
+	return s.run, nil
+}
+
+// PrintRestored prints the cluster that usher restore has created, and what remains to be done.
+func (h *Host) PrintRestored(o *output.Printer, c *cli.Context, a InitResult) {
+	printClusterFacts(o, a)
+	if !h.isService(c) {
+		o.Line("")
+		h.printStartCommand(o, c, "Start this node")
+	}
+
+	if !a.Drill {
+		o.Line("\nNo backup has the files of the machines. Bring back your copies of these, if the old nodes had any:\n")
+		o.Line("  %s", h.DefaultConfig)
+		if !h.Facts.Windows {
+			o.Line("  %s\n  %s", h.AppsConfig, filepath.Join(h.DropIns, "*.conf"))
+		}
+		o.Line("  the programs and scripts of tasks")
+
+		line := hint.For(h.Facts.Windows).Sudo + joinWords([]string{a.ClusterAddr}, h.isService(c))
+		if c.Bool("apps") {
+			line += " --apps"
+		}
+		h.printJoining(o, line, a.JoinToken, a.JoinUses, a.JoinExpires)
+	}
+	printAfterRestore(o, a)
+}

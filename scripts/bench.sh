@@ -74,11 +74,12 @@ Usage:
   bench.sh scheduler [--tasks N] [--idle DURATION] [--parallel N,N]
       ten thousand tasks that become due at the same moment on three agents, and their cost while none is due;
       from four minutes to fifteen
-  bench.sh files [--rounds N] [--megabytes N] [--files N] [--among N] [--saves N] [--only new|change|runs|saves]
+  bench.sh files [--rounds N] [--megabytes N] [--files N] [--among N] [--saves N] [--only new|change|runs|saves|backup]
       how long it takes to replicate new files to another node, compared with rsync over ssh and syncthing
       (fifteen minutes); the bytes and CPU time for a change of 1 MiB in a large file, compared with rsync (two
       minutes); the cost of a task that adds a line beside 200 and 2,000 MiB (two minutes);
-      and the CPU time for a save every 2 s among 99,000 files (five minutes)
+      the CPU time for a save every 2 s among 99,000 files (five minutes); and usher backup, compared with rsync
+      (two minutes)
   bench.sh files --relay
       how fast a node that lost its disk fetches 500 MiB over a 200 Mbit/s link, documents in use first; two
       minutes. It needs root, for network namespaces

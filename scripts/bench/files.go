@@ -41,7 +41,8 @@ type fileWork struct {
 
 const library = "bench"
 
-// files measures the replication of libraries: new files, a change to a large file, repeated runs, and frequent saves among many files.
+// files measures the replication of libraries: new files, a change to a large file, repeated runs, frequent saves among many files,
+// and backups.
 func files(ctx context.Context, args []string, out, progress io.Writer) error {
 	var rsync, sshd, other, only string
 	var rounds, large, many, among, saves int
@@ -52,7 +53,7 @@ func files(ctx context.Context, args []string, out, progress io.Writer) error {
 		f.IntVar(&many, "files", 10_000, "of 20 KiB")
 		f.IntVar(&among, "among", 99_000, "number of files in the case saves")
 		f.IntVar(&saves, "saves", 60, "number of saves, two seconds apart")
-		f.StringVar(&only, "only", "", "run only this case: new, change, runs or saves")
+		f.StringVar(&only, "only", "", "run only this case: new, change, runs, saves or backup")
 		f.StringVar(&rsync, "rsync", "", "path of the program; skipped if empty")
 		f.StringVar(&sshd, "sshd", "", "path of the program")
 		f.StringVar(&other, "syncthing", "", "path of the program; skipped if empty")
@@ -64,8 +65,8 @@ func files(ctx context.Context, args []string, out, progress io.Writer) error {
 	if relay {
 		return relayed(ctx, r)
 	}
-	if !slices.Contains([]string{"", "new", "change", "runs", "saves"}, only) {
-		return fmt.Errorf("%w: --only %s: give new, change, runs or saves", report.ErrUsage, only)
+	if !slices.Contains([]string{"", "new", "change", "runs", "saves", "backup"}, only) {
+		return fmt.Errorf("%w: --only %s: give new, change, runs, saves or backup", report.ErrUsage, only)
 	}
 	if min(rounds, large, saves) < 1 || among < saves {
 		return fmt.Errorf("%w: --rounds, --megabytes and --saves must be at least 1, and --among at least --saves", report.ErrUsage)
@@ -105,6 +106,13 @@ func files(ctx context.Context, args []string, out, progress io.Writer) error {
 			return err
 		}
 		goals = append(goals, more...)
+	}
+	if (only == "" || only == "backup") && rsync != "" {
+		lines, more, err := backups(ctx, r, rsync, rounds, large)
+		if err != nil {
+			return err
+		}
+		facts, goals = append(facts, lines...), append(goals, more...)
 	}
 	return r.Finish(facts, tables, goals...)
 }

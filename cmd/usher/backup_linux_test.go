@@ -1,0 +1,80 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+)
+
+func TestBackupWaitsForChangesInWritableFoldersOrNamesThem(t *testing.T) {
+	t.Parallel()
+	inBackupSite(t, func(s *backupSite) {
+		s.expect(s.Node(1), "library add shared --mode folder", 0)
+		time.Sleep(10 * time.Second)
+		open, err := os.Create(filepath.Join(s.Node(2).Config.Library.Dir, "shared", "open"))
+		testkit.OK(s.T, err)
+		_, err = open.WriteString("written")
+		testkit.OK(s.T, err)
+		s.expect(s.Node(1), "backup $DIR", command.ExitIncomplete, `the latest changes of "shared/open" are not published`)
+
+		time.AfterFunc(20*time.Second, func() { _ = open.Close() })
+		s.expect(s.Node(1), "backup $DIR", 0, "waiting for the changes of shared/open")
+		s.expectFolder(s.rebuild(0), "shared", map[string]string{"open": "written"})
+	})
+}
+
+func TestScheduleChangesTheMachineOnlyAfterAsking(t *testing.T) {
+	p, cluster := newPackaged(t, ""), newRestartingAPI(t)
+	p.machine.id, p.Vars["USHER_ADDRESS"], p.host.DropIns = "a", cluster.URL, filepath.Join(t.TempDir(), "usher.service.d")
+	cluster.on("GET /v1/settings", api.List[api.Setting]{Items: []api.Setting{{Key: "snapshot.libraries", Value: "d*,secret"}}})
+	cluster.on("GET /v1/libraries", api.List[api.Library]{Items: []api.Library{
+		{Name: "docs", Carriers: []api.Carrier{{Node: ref("a", "a")}}}, {Name: "secret"}, {Name: "logs"},
+	}})
+	cluster.on("POST /v1/reload", api.ConfigReload{NeedsRestart: []string{"snapshot_dir"}}, api.ConfigReload{})
+
+	top := t.TempDir()
+	dir := filepath.Join(top, "100%", "usher")
+	p.host.Hidden = []string{filepath.Join(top, "home")}
+	p.expect(t, "backup --schedule --yes "+filepath.Join(top, "home", "ada"), command.ExitFailed, "[]", "cannot keep backups in")
+	p.expect(t, "backup --schedule "+dir, command.ExitUsage, "[]", "drain and restart a")
+	if made, _ := os.ReadDir(top); len(made) > 0 || strings.Contains(p.files(), "snapshot_dir") {
+		t.Fatalf("without consent, the command has made %v and written %s", made, p.files())
+	}
+
+	// The second run finds that the node still has to restart, and the third that nothing is left to do.
+	for _, restarts := range []int{1, 1, 0} {
+		p.expect(t, "backup --schedule --yes "+dir, 0, "[<daemon-reload usher>]", "snapshot_dir: "+dir,
+			"has no replica: secret.", "snapshot.libraries: logs.")
+		if got := strings.Count(cluster.requests(), "POST /v1/nodes/a/restart"); got != restarts {
+			t.Errorf("the command has asked for %d restarts, want %d", got, restarts)
+		}
+	}
+	want := "[Service]\nReadWritePaths=\"-" + top + "/100%%/usher\"\n"
+	if got := readFiles(t, p.host.DropIns)["backup.conf"]; got != want {
+		t.Errorf("the drop-in is %q, want %q", got, want)
+	}
+}
+
+func TestScheduleDoesNotTakeOverAnotherUsersDirectory(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give a directory to another user")
+	}
+	p, dir := newPackaged(t, ""), t.TempDir()
+	p.Vars["USHER_ADDRESS"] = p.agent.URL
+	testkit.OK(t, os.Chown(p.dir, 12345, -1))
+	for _, d := range []string{filepath.Dir(dir), dir} {
+		testkit.OK(t, os.Chmod(d, 0o755))
+	}
+	commandtest.PutFile(t, filepath.Join(dir, "other"), "", 0o600)
+	testkit.OK(t, os.Mkdir(filepath.Join(dir, "private"), 0o700))
+
+	p.expect(t, "backup --schedule --yes "+dir, command.ExitFailed, "is not empty")
+	p.expect(t, "backup --schedule --yes "+filepath.Join(dir, "private", "usher"), command.ExitFailed, "cannot enter")
+}

@@ -72,8 +72,8 @@ func (b *transferHosts) fillForBackup(ctx context.Context, megabytes int) error 
 
 func (b *transferHosts) usher(ctx context.Context, args ...string) error {
 	answer, err := b.c.Agents[0].Usher(ctx, args...)
-	if err == nil && answer.Code != 0 {
-		err = fmt.Errorf("usher %s: %+v", args[0], answer)
+	if err == nil && answer.Status != 0 {
+		err = fmt.Errorf("%s: %s", answer.Line, answer.Err)
 	}
 	return err
 }

@@ -34,7 +34,7 @@ func inBackupSite(t *testing.T, check func(*backupSite), prepare ...func(*cluste
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := &backupSite{Cluster: clustertest.New(t, 2, prepare...), dir: filepath.Join(t.TempDir(), "backup")}
-		s.expect(s.Node(1), "node set n2 --tag vault", 0)
+		s.expect(s.Node(1), "node set n2 --tags vault", 0)
 		s.expect(s.Node(1), "library add docs", 0)
 		s.expect(s.Node(1), "library add secret --tag vault --copies 1", 0)
 		time.Sleep(10 * time.Second)
@@ -153,7 +153,7 @@ func TestRestoreBringsBackWhatANodeWithoutAReplicaHasSaved(t *testing.T) {
 		s.expectFolder(first, "docs", map[string]string{"a": "a1", "b": "b1"})
 
 		// A newer backup in the directory, and a change since, do not disturb the rest of the restore.
-		s.expect(first, "backup $DIR", command.ExitIncomplete, "library secret was not saved")
+		s.expect(first, "backup $DIR", 0)
 		s.expect(first, "file remove docs/b --yes", 0)
 		second := s.Add()
 		second.Config.Node.Name, second.Config.Cluster.Join = "n2", []string{first.Config.Cluster.Bind}
@@ -210,6 +210,8 @@ func TestBackupVerifyDoesNotLinkADamagedFile(t *testing.T) {
 func TestPartialBackupDeletesNoneAndIsSkippedByRestore(t *testing.T) {
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
+		s.JoinNode(s.Add())
+		s.WaitVoters(3)
 		s.expect(s.Node(1), "setting set snapshot.keep 1", 0)
 		s.expect(s.Node(1), "backup $DIR", 0)
 		s.put("secret/s", "s2")
@@ -285,7 +287,8 @@ func TestBackupAndRestoreRefuseWhatCannotWork(t *testing.T) {
 		n := s.Node(1)
 		s.expect(n, "backup "+filepath.Join(n.Config.DataDir, "snapshots"), command.ExitFailed, "is the snapshot_dir of this node")
 		s.expect(n, "backup "+filepath.Join(n.Config.Library.Dir, "docs", "in"), command.ExitFailed, "in the folder of a library")
-		s.expect(s.Add(), "restore "+s.T.TempDir(), command.ExitFailed, "is not a backup")
+		spare := s.Add()
+		s.expect(spare, "restore "+s.T.TempDir(), command.ExitFailed, "is not a backup")
 		s.expect(n, "backup $DIR", 0)
 
 		lock, err := pki.LockDir(s.dir)
@@ -296,7 +299,7 @@ func TestBackupAndRestoreRefuseWhatCannotWork(t *testing.T) {
 		// The old key would open the older backup.
 		s.expect(n, "snapshot key rotate --yes", 0)
 		s.expect(n, "backup $DIR", 0)
-		s.expect(s.Add(), "restore $DIR --yes", command.ExitFailed, "does not open this snapshot")
-		s.expect(s.Add(), "restore "+s.named("*.usher-snapshot")[0]+" --yes", command.ExitIncomplete, "usher snapshot key rotate")
+		s.expect(spare, "restore $DIR --yes", command.ExitFailed, "does not open this snapshot")
+		s.expect(spare, "restore "+s.named("*.usher-snapshot")[0]+" --yes", command.ExitIncomplete, "usher snapshot key rotate")
 	})
 }

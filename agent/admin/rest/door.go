@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -91,7 +92,7 @@ func (c *Call) relay() bool {
 	connection, header := http.NewResponseController(c.Writer), r.Header.Clone()
 	upstream.RemoveHopByHop(header)
 	header.Del("Expect")
-	header.Set(relayHeader, r.RemoteAddr+" "+r.Method+" "+r.URL.RequestURI())
+	header.Set(relayHeader, cmp.Or(r.RemoteAddr, "@")+" "+r.Method+" "+r.URL.RequestURI()) // A socket's client may have no address.
 	req := &upstream.Request{
 		Method: http.MethodPost, Target: target, Host: r.Host, Header: header, Once: true,
 		Body: steadyBody{r.Body, connection}, ContentLength: r.ContentLength, HeadTimeout: relaySilence, AnswerIdle: relaySilence,

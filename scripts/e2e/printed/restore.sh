@@ -18,7 +18,7 @@ R
   echo 12345 >"$work/n1/root/control.txt"
 
   follow qlik/licensing 'Apply a license' '/license.aliases/d'
-  run_command 'sudo usher node set n3 --tag vault'
+  run_command 'sudo usher node set n3 --tags vault'
   run_command 'sudo usher library add documents --tag vault --copies 1'
   run_command 'sudo usher library add shared --mode folder'
   run_command 'sudo usher app deploy ./counter'
@@ -101,7 +101,7 @@ restore() {
 
   bring_backup 4
   on=4 follow operate/backup 'Test a backup' 's/^sudo usher restore.*/&; test $? = 6/'
-  on=4 run_command 'sudo usher node set n4 --tag vault'
+  on=4 run_command 'sudo usher node set n4 --tags vault'
   on=4 follow operate/backup 'Test a backup'
   expect "the drill is on hold" warns 4 '.code == "cluster_held"'
 }

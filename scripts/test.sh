@@ -124,7 +124,7 @@ step_lint() {
   fi
   for script in scripts/*.sh scripts/*/*.sh scripts/*/*/*.sh .ci/run; do bash -n "$script"; done
   with shellcheck shellcheck -x scripts/*.sh scripts/*/*.sh scripts/e2e/*/run.sh scripts/e2e/wine/cluster.sh \
-    scripts/e2e/containers/compose.sh scripts/e2e/printed/{dev,tour}.sh scripts/release/*/*.sh .ci/run
+    scripts/e2e/containers/compose.sh scripts/e2e/printed/{dev,restore,tour}.sh scripts/release/*/*.sh .ci/run
 }
 
 step_vet() {

@@ -12,6 +12,7 @@
 #              that, two applications fail, an agent stops, and a node boots without its backup disk
 #   intranet   docs/start/intranet.md, without a CA, and with a fourth machine as the laptop
 #   team       both starting guides in turn with one private root, and then every grant in the guides
+#   restore    a backup of a cluster that is being written to, the loss of all machines, a restore and a drill
 #   readme     README.md, and then HTTPS for its cluster
 #   byhand     agents that an ordinary user starts, and their move to the service with a library
 #   tour       docs/start/tour.md; on its own, it needs no package, machines or Chromium
@@ -27,6 +28,8 @@ set -euo pipefail
 . "$(dirname "$0")/dev.sh"
 # shellcheck source=scripts/e2e/printed/tour.sh
 . "$(dirname "$0")/tour.sh"
+# shellcheck source=scripts/e2e/printed/restore.sh
+. "$(dirname "$0")/restore.sh"
 cd "$(dirname "$0")/../../.."
 
 password='correct horse'
@@ -325,17 +328,12 @@ monitoring() {
 }
 
 backup() {
-  local unit=$work/n1/etc/systemd/system/usher.service.d
   guest 1 mount --mkdir -t tmpfs -o mode=755 disk /backup # another disk, which no boot mounts
-  follow operate/backup 'Schedule backups' '/systemctl edit/d; /yaml$/Q'
-  mkdir -p "$unit"
-  section operate/backup 'Schedule backups' | grep 'systemctl edit' | grep -oE '\[Service\]|ReadWritePaths=[^ ]+' >"$unit/override.conf"
-  section operate/backup 'Schedule backups' | grep '^snapshot_dir:' >>"$work/n1/etc/usher/usher.yaml"
-  expect "n1 restarts" guest 1 sh -ec 'systemctl daemon-reload; systemctl restart usher'
+  follow operate/backup 'Back up now'
+  follow operate/backup 'Schedule backups'
   run_command 'sudo usher status' 'voters 3 of 3 reachable'
-  follow operate/backup 'Back up now' 's/documents/apps/g'
-  echo "$recovery_key" >"$work/n1/root/recovery.key"
-  follow operate/backup 'Test a backup'
+  expect "n1 backs up the apps" retry 120 guest 1 sh -c 'test -e /backup/usher/libraries/apps/*Z/files/sales/app.R'
+  run_command '! sudo usher backup /backup/usher' 'usher: ... is the snapshot_dir of this node...'
   expect "ada still opens the app" browser_shows https://apps.example/sales/ 'Hello, ada.'
 }
 
@@ -745,7 +743,7 @@ main() {
   work=$(mktemp -d)
   trap 'rm -rf --one-file-system "$work"' EXIT
   [ "${PAGES:-}" = tour ] || prepare_machines "$@"
-  for page in ${PAGES:-guides intranet team readme byhand tour}; do
+  for page in ${PAGES:-guides intranet team restore readme byhand tour}; do
     step "$page"
     unshare --net --mount "$self" --inside "$work" "$page"
   done

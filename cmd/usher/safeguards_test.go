@@ -188,7 +188,7 @@ func nodeSafeguards() []safeguard {
 		console: shows(opened("replace-authority"), "Rotate the certificate authority?"),
 		file:    notFiled,
 	}, {
-		name: "nodes restart", from: "cluster.nodeRestart cluster.announceRestarts cluster.checkSpare",
+		name: "nodes restart", from: "cluster.confirmRestarts cluster.announceRestarts cluster.checkSpare",
 		command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a machine is set up, joins, is purged or recovers",
@@ -196,7 +196,7 @@ func nodeSafeguards() []safeguard {
 			"machine.renameFolders service.adoptOldNode demo.recordKinds",
 		command: ownGuard, console: noForm, file: notFiled,
 	}, {
-		name: "a snapshot is restored, or its key is replaced", from: "snapshots.keyRotate snapshots.applyChanges",
+		name: "a snapshot is restored, or its key is replaced", from: "snapshots.keyRotate snapshots.applyChanges snapshots.createNode",
 		command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a license is removed although one is required", from: "licenses.licenseRemove console.removeLicenseDialog",
@@ -255,7 +255,7 @@ func fileSafeguards() []safeguard {
 		name: "an upload has permissions, links or other spellings", from: "files.warnOfPermissions files.planDir files.chooseSpellings files.warn",
 		command: ownGuard, console: because("a browser sends neither folders nor permissions"), file: notFiled,
 	}, {
-		name: "a folder is confirmed, or backed up", from: "files.libraryConfirm files.warnOfUnpublished files.confirmReplacing",
+		name: "a folder is confirmed, or backed up", from: "files.libraryConfirm files.libraryBackup files.unpublished files.confirmReplacing",
 		command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a task cannot run as it was meant to", from: "tasks.taskAdd tasks.checkGlobalTimeout tasks.applyTaskFlags",

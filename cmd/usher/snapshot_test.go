@@ -342,7 +342,7 @@ func TestSnapshotSaveWithoutAQuorumOffersTheStaleState(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	server.on("GET /v1/snapshot", refused(503, api.CodeNoQuorum, "no quorum", "bring a majority back"))
 	got := runCommand(t, f, server, "snapshot", "save", filepath.Join(t.TempDir(), "s"))
-	if !strings.Contains(got, "exit 3") || !strings.Contains(got, "add --stale") {
+	if !strings.Contains(got, "exit 3") || !strings.Contains(got, "FILE --stale") {
 		t.Errorf("snapshot save:\n%s\nwant exit 3 and a mention of --stale", got)
 	}
 }

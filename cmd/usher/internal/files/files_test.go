@@ -142,8 +142,8 @@ func TestBackupInsideALibraryIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	testkit.OK(t, os.MkdirAll(filepath.Join(dir, "documents", ".usher", "library"), 0o700))
 	for name, ok := range map[string]bool{"documents": false, "documents/a/b": false, "documents-backup": true, ".": true} {
-		if err := notInLibrary(filepath.Join(dir, name)); (err == nil) != ok {
-			t.Errorf("notInLibrary(%s) = %v, want success: %v", name, err, ok)
+		if err := NotInLibrary(filepath.Join(dir, name)); (err == nil) != ok {
+			t.Errorf("NotInLibrary(%s) = %v, want success: %v", name, err, ok)
 		}
 	}
 }

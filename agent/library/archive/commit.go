@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -45,12 +46,10 @@ func (a *Archive) Link(f File) bool {
 	if !is.sameAs(f) || !from.untouched(is) {
 		return false
 	}
-	to := a.in(incoming, f.staged())
-	if a.makeDir(filepath.Dir(to)) != nil {
-		return false
-	}
-	os.Remove(to) //nolint:errcheck // if this fails, so does Link
-	if os.Link(from.in("", is.place()), to) != nil {
+
+	// The first attempt fails only for a directory's first file, or for one that an interrupted backup has left.
+	name, to := from.in("", is.place()), a.in(incoming, f.staged())
+	if os.Link(name, to) != nil && cmp.Or(a.makeDir(filepath.Dir(to)), os.RemoveAll(to), os.Link(name, to)) != nil {
 		return false
 	}
 	a.Bring(f)
@@ -138,8 +137,10 @@ func (a *Archive) settle() error {
 		if !isFile(from) { // There is nothing to move if the file is unchanged, or was moved before an interruption.
 			continue
 		}
-		if err := a.makeDir(filepath.Dir(to)); err != nil {
-			return err
+		if dir := filepath.Dir(to); !dirs[dir] {
+			if err := a.makeDir(dir); err != nil {
+				return err
+			}
 		}
 		if err := a.change(func() error { return durable.Move(from, to) }); err != nil {
 			return err

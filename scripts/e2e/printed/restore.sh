@@ -42,10 +42,10 @@ keep_writing() {
 destroy_machines() {
   local n
   for n in 1 2 3; do
+    ip link delete "v$n"
     kill -KILL "${outer[$n]}"
     wait "${outer[$n]}" 2>/dev/null || true
-    soon fails ip link show "v$n" >/dev/null 2>&1
-    rm -rf --one-file-system "$work/n$n"
+    expect "n$n is gone" soon rm -rf --one-file-system "$work/n$n"
   done
 }
 

@@ -46,8 +46,9 @@ func (s *starter) moveLibraries(ctx context.Context, g *command.Progress) error 
 // strandedLibraries returns the libraries whose replica is in the data directory, although the agent will look in LibraryDir.
 func (s *starter) strandedLibraries() (names []string) {
 	info, err := os.Stat(s.LibraryDir)
-	usesShared := err == nil && info.IsDir() && s.cfg.Library.Dir == "" && !s.Facts.Windows
-	if !usesShared {
+	exists := err == nil && info.IsDir()
+	staysPut := s.cfg.Library.Dir != "" || s.Facts.Windows // On Windows, the agent keeps using its data directory.
+	if !exists || staysPut {
 		return nil
 	}
 

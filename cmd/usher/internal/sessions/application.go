@@ -342,7 +342,8 @@ func applicationPrint(c *command.Call, a api.Application) error {
 		if len(names) > 0 {
 			found = output.Plural(len(names), "engine") + " in the cluster"
 		}
-		if names = slices.Compact(names); len(names) > 0 && !slices.Equal(names, a.Engines) { // Patterns do not tell the names.
+		names = slices.Compact(names)
+		if len(names) > 0 && !slices.Equal(names, a.Engines) { // Patterns do not tell the names.
 			found += ", named " + strings.Join(names, ", ")
 		}
 		o.Facts(

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/cluster/backup"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
@@ -177,7 +178,7 @@ func (s *Saver) setNotice(err error) {
 		s.Notices.Clear(about)
 		return
 	}
-	why := strings.ReplaceAll(err.Error(), "\n", "; ")
+	why := strings.ReplaceAll(hint.ReadOnly(err, s.dir).Error(), "\n", "; ")
 	s.Notices.KeepCritical(about, fmt.Sprintf("this node cannot save snapshots to %s: %s", s.dir, why), s.Now())
 }
 

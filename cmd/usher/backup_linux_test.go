@@ -17,16 +17,35 @@ func TestBackupWaitsForChangesInWritableFoldersOrNamesThem(t *testing.T) {
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		s.expect(s.Node(1), "library add shared --mode folder", 0)
+		s.expect(s.Node(1), "setting set snapshot.keep 2", 0)
 		time.Sleep(10 * time.Second)
+		s.expect(s.Node(1), "backup $DIR", 0)
 		open, err := os.Create(filepath.Join(s.Node(2).Config.Library.Dir, "shared", "open"))
 		testkit.OK(s.T, err)
 		_, err = open.WriteString("written")
 		testkit.OK(s.T, err)
-		s.expect(s.Node(1), "backup $DIR", command.ExitIncomplete, `the latest changes of "shared/open" are not published`)
+		const gap = `library shared: the latest changes of "open" are not published`
+		s.expect(s.Node(1), "backup $DIR", command.ExitIncomplete, gap)
+		s.expect(s.Add(), "restore $DIR --drill", command.ExitIncomplete, "this backup is incomplete: "+gap)
 
 		time.AfterFunc(20*time.Second, func() { _ = open.Close() })
-		s.expect(s.Node(1), "backup $DIR", 0, "waiting for the changes of shared/open")
+		s.expect(s.Node(1), "backup $DIR", 0, "waiting for the changes in library shared")
+		if got := s.named("*.usher-snapshot"); len(got) != 3 {
+			s.T.Errorf("the directory has %q, want two complete backups and the incomplete one between them", got)
+		}
 		s.expectFolder(s.rebuild(0), "shared", map[string]string{"open": "written"})
+	})
+}
+
+func TestBackupIsIncompleteWhileAWritableReplicaIsDown(t *testing.T) {
+	t.Parallel()
+	inBackupSite(t, func(s *backupSite) {
+		s.JoinNode(s.Add())
+		s.WaitVoters(3)
+		s.expect(s.Node(1), "library add shared --mode folder", 0)
+		time.Sleep(10 * time.Second)
+		s.Node(3).Crash()
+		s.expect(s.Node(1), "backup $DIR", command.ExitIncomplete, "library shared: a node that does not respond")
 	})
 }
 

@@ -173,14 +173,16 @@ func TestRepeatedBackupLinksUnchangedFilesAndKeepsGenerations(t *testing.T) {
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		s.expect(s.Node(1), "setting set snapshot.keep 2", 0)
+		s.expect(s.Node(1), "backup $DIR", 0)
+		s.expect(s.Node(1), "library remove secret --yes", 0)
 		for i := range 3 {
 			s.put("docs/a", fmt.Sprint("a", i))
 			s.expect(s.Node(1+i%2), "backup $DIR", 0)
 		}
 
 		kept := s.named("libraries/docs/*")
-		if snapshots := s.named("*.usher-snapshot"); len(snapshots) != 2 || len(kept) != 2 {
-			s.T.Fatalf("the directory has %q and %q, want two backups", snapshots, kept)
+		if snapshots := s.named("*.usher-snapshot"); len(snapshots) != 2 || len(kept) != 2 || len(s.named("libraries/secret")) > 0 {
+			s.T.Fatalf("the directory has %q and %q, want two backups and none of the removed library", snapshots, kept)
 		}
 		for path, want := range map[string]bool{"a": false, "b": true} {
 			older, _ := os.Stat(filepath.Join(kept[0], "files", path))
@@ -226,16 +228,21 @@ func TestPartialBackupDeletesNoneAndIsSkippedByRestore(t *testing.T) {
 	})
 }
 
-func TestRestoreSkipsADamagedSnapshotAndNamesADamagedFile(t *testing.T) {
+func TestRestoreSkipsDamagedBackupsAndNamesACorruptFile(t *testing.T) {
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		s.expect(s.Node(1), "backup $DIR", 0)
 		s.put("docs/a", "a2")
 		s.expect(s.Node(1), "backup $DIR", 0)
-		testkit.OK(s.T, os.Truncate(s.named("*.usher-snapshot")[1], 1000))
+		s.put("docs/a", "a3")
+		s.expect(s.Node(1), "backup $DIR", 0)
+		testkit.OK(s.T, os.Truncate(s.named("*.usher-snapshot")[2], 1000))
+		for _, name := range s.named("libraries/docs/*/files/a")[1:] {
+			testkit.OK(s.T, os.Remove(name))
+		}
 		commandtest.PutFile(s.T, s.named("libraries/secret/*/files/s")[0], "xx", 0o600)
 
-		n := s.rebuild(command.ExitIncomplete, "is damaged")
+		n := s.rebuild(command.ExitIncomplete, "another backup of the damaged")
 		s.expectFolder(n, "docs", map[string]string{"a": "a1", "b": "b1"})
 	})
 }
@@ -285,8 +292,9 @@ func TestBackupAndRestoreRefuseWhatCannotWork(t *testing.T) {
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		n := s.Node(1)
-		s.expect(n, "backup "+filepath.Join(n.Config.DataDir, "snapshots"), command.ExitFailed, "is the snapshot_dir of this node")
+		s.expect(n, "backup "+filepath.Join(n.Config.DataDir, "snapshots"), command.ExitFailed, "is the snapshot_dir of node n1")
 		s.expect(n, "backup "+filepath.Join(n.Config.Library.Dir, "docs", "in"), command.ExitFailed, "in the folder of a library")
+		s.expect(n, "backup schedule", command.ExitUsage, "usher backup DIR --schedule")
 		spare := s.Add()
 		s.expect(spare, "restore "+s.T.TempDir(), command.ExitFailed, "is not a backup")
 		s.expect(n, "backup $DIR", 0)

@@ -255,7 +255,7 @@ func fileSafeguards() []safeguard {
 		name: "an upload has permissions, links or other spellings", from: "files.warnOfPermissions files.planDir files.chooseSpellings files.warn",
 		command: ownGuard, console: because("a browser sends neither folders nor permissions"), file: notFiled,
 	}, {
-		name: "a folder is confirmed, or backed up", from: "files.libraryConfirm files.libraryBackup files.unpublished files.confirmReplacing",
+		name: "a folder is confirmed, or backed up", from: "files.libraryConfirm files.warnOfUnpublished files.confirmReplacing",
 		command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a task cannot run as it was meant to", from: "tasks.taskAdd tasks.checkGlobalTimeout tasks.applyTaskFlags",

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/cluster/backup"
 	"github.com/ushercluster/usher/agent/library/archive"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -19,9 +20,14 @@ import (
 //
 //	ID-TIME.usher-snapshot
 //	libraries/NAME/ID-TIME/   an archive
+//	ID-TIME.incomplete        only if usher backup could not save everything: a line of text for each gap
 //
 // ID is the short ID of the node that saves on a schedule. For usher backup it is that of the cluster, so that any node continues the
 // series.
+
+const gapsSuffix = ".incomplete"
+
+func gapsOf(snapshot string) string { return strings.TrimSuffix(snapshot, suffix) + gapsSuffix }
 
 // Manual is a backup that usher backup is writing.
 type Manual struct {
@@ -31,30 +37,23 @@ type Manual struct {
 
 // NewManual returns a new backup of a cluster in dir.
 func NewManual(dir, clusterID string, now time.Time) Manual {
-	m := Manual{series{dir, shortID(clusterID) + "-", suffix}, now.Truncate(time.Second)}
-	for exists(m.Snapshot()) { // Names have whole seconds.
-		m.at = m.at.Add(time.Second)
+	m := Manual{series{dir, peer.ID(clusterID).Short() + "-", suffix}, now.Truncate(time.Second)}
+	for _, s := range stamped(dir, suffix) {
+		// Names have whole seconds, and the previous run may have had another node's clock.
+		if ahead := s.at.Sub(m.at); ahead >= 0 && ahead < time.Minute {
+			m.at = s.at.Add(time.Second)
+		}
 	}
 	return m
 }
-
-func shortID(clusterID string) string { return peer.ID(clusterID).Short() }
 
 func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
 }
 
-// Snapshot returns the snapshot's file. The backup counts as soon as it exists, so it must be the last to get its name.
+// Snapshot returns the snapshot's file.
 func (m Manual) Snapshot() string { return m.snapshots.path(m.at) }
-
-// Unfinished returns where the snapshot stays until then.
-func (m Manual) Unfinished() string { return m.snapshots.unfinished() }
-
-// unfinished returns a path that is the same for each run, so that the next one finds what an interrupted one has left.
-func (s series) unfinished() string {
-	return filepath.Join(s.dir, s.prefix+"next"+s.suffix+partSuffix)
-}
 
 // Library returns the directory of a library's backup, the one in which it is written, and that of its newest earlier backup, if any.
 func (m Manual) Library(name string) (final, unfinished, previous string) {
@@ -62,29 +61,47 @@ func (m Manual) Library(name string) (final, unfinished, previous string) {
 	if all := stamped(backups.dir, ""); len(all) > 0 {
 		previous = all[0].path
 	}
-	return backups.path(m.at), backups.unfinished(), previous
+	// The unfinished one has the same name in each run, so that the next finds what an interrupted one has left.
+	return backups.path(m.at), filepath.Join(backups.dir, backups.prefix+"next"+partSuffix), previous
 }
 
 func (m Manual) backupsOf(library string) series {
 	return series{filepath.Join(m.snapshots.dir, librariesDir, library), m.snapshots.prefix, ""}
 }
 
-// Prune deletes the cluster's backups in the directory, except for the newest keep.
-func (m Manual) Prune(keep int) error {
-	if err := m.snapshots.prune(keep, m.at); err != nil {
-		return err
-	}
-
-	var errs []error
-	libraries, _ := os.ReadDir(filepath.Join(m.snapshots.dir, librariesDir)) // A cluster may have none.
-	for _, l := range libraries {
-		for _, b := range stamped(m.backupsOf(l.Name()).dir, "") {
-			if b.id+"-" == m.snapshots.prefix && !exists(m.snapshots.path(b.at)) {
-				errs = append(errs, os.RemoveAll(b.path))
-			}
+// Finish gives a snapshot file its name, which makes the backup count. gaps describes what the backup lacks.
+func (m Manual) Finish(file string, gaps []string) error {
+	if len(gaps) > 0 {
+		if err := durable.WriteFile(gapsOf(m.Snapshot()), []byte(strings.Join(gaps, "\n")+"\n")); err != nil {
+			return err
 		}
 	}
-	return errors.Join(errs...)
+	return durable.Rename(file, m.Snapshot())
+}
+
+// Prune deletes the cluster's backups in the directory that are older than the newest keep complete ones.
+func (m Manual) Prune(keep int) (err error) {
+	libraries, _ := os.ReadDir(filepath.Join(m.snapshots.dir, librariesDir)) // A cluster may have none.
+	for _, s := range stamped(m.snapshots.dir, suffix) {
+		switch {
+		case s.id+"-" != m.snapshots.prefix:
+		case keep == 0:
+			err = errors.Join(err, os.Remove(s.path), os.RemoveAll(gapsOf(s.path)))
+		case !exists(gapsOf(s.path)) && !s.at.After(m.at): // A backup from the future must not displace this one.
+			keep--
+		}
+	}
+
+	for _, l := range libraries {
+		dir := m.backupsOf(l.Name()).dir
+		for _, b := range stamped(dir, "") {
+			if b.id+"-" == m.snapshots.prefix && !exists(m.snapshots.path(b.at)) {
+				err = errors.Join(err, os.RemoveAll(b.path))
+			}
+		}
+		_ = os.Remove(dir) // This succeeds only for a removed library whose last backup is gone.
+	}
+	return err
 }
 
 // entry is a file or directory that is named ID-TIME.
@@ -116,7 +133,6 @@ func IsScheduledBy(dir string, node peer.ID) bool {
 type Stored struct {
 	File   string // the snapshot
 	Header backup.Header
-	Damage error // why the header cannot be read
 
 	manual  bool
 	writers map[string]bool // the IDs under which the directory has backups of the same cluster
@@ -132,13 +148,13 @@ func List(dir string) ([]Stored, error) {
 	writers := map[string]map[string]bool{}
 	for _, e := range stamped(dir, suffix) {
 		s := Stored{File: e.path}
-		s.Header, s.Damage = headerOf(e.path)
+		s.Header, _ = headerOf(e.path) // Opening a damaged snapshot says what is wrong.
 
 		cluster := s.Header.ClusterID
 		if writers[cluster] == nil {
 			writers[cluster] = map[string]bool{}
 		}
-		s.manual, s.writers = e.id == shortID(cluster), writers[cluster]
+		s.manual, s.writers = e.id == peer.ID(cluster).Short(), writers[cluster]
 		s.writers[e.id] = true
 		out = append(out, s)
 	}
@@ -157,6 +173,15 @@ func headerOf(path string) (backup.Header, error) {
 		return backup.Header{}, err
 	}
 	return r.Header(), nil
+}
+
+// Lacks returns what usher backup could not save.
+func (s Stored) Lacks() (out []string) {
+	text, _ := durable.ReadFile(gapsOf(s.File), 1<<20) // Most backups have no such file.
+	for line := range strings.Lines(string(text)) {
+		out = append(out, "this backup is incomplete: "+strings.TrimSpace(line))
+	}
+	return out
 }
 
 // Library returns the archive that restores a library best, or nil if there is none. That is the first one that was saved with or
@@ -179,7 +204,7 @@ func (s Stored) Library(name string) (best *archive.Archive, flaw error) {
 		if newest == nil || a.Revision > newest.Revision {
 			newest = a
 		}
-		if a.Revision >= s.Header.Revision && len(a.Missing) == 0 && (best == nil || a.Revision < best.Revision) {
+		if a.Revision >= s.Header.Revision && (best == nil || a.Revision < best.Revision) && a.IsWhole() {
 			best = a
 		}
 	}

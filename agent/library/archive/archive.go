@@ -19,6 +19,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -159,6 +160,14 @@ func (a *Archive) Source() *Archive { return cmp.Or(a.Base, a) }
 func (a *Archive) Current(path string) (File, bool) {
 	f, ok := a.byPlace[File{Path: path}.place()]
 	return f, ok
+}
+
+// IsWhole reports whether the archive has every file of its library, judging by the sizes. A copy of it may have been interrupted.
+func (a *Archive) IsWhole() bool {
+	return len(a.Missing) == 0 && !slices.ContainsFunc(a.Files, func(f File) bool {
+		info, err := os.Stat(a.Name(f))
+		return err != nil || info.Size() != f.Size
+	})
 }
 
 // in returns the disk path of place within the subdirectory below. An empty below means the archive's root.

@@ -333,7 +333,7 @@ backup() {
   follow operate/backup 'Schedule backups'
   run_command 'sudo usher status' 'voters 3 of 3 reachable'
   expect "n1 backs up the apps" retry 120 guest 1 sh -c 'test -e /backup/usher/libraries/apps/*Z/files/sales/app.R'
-  run_command '! sudo usher backup /backup/usher' 'usher: ... is the snapshot_dir of this node...'
+  run_command '! sudo usher backup /backup/usher' 'usher: ... is the snapshot_dir of node n1'
   expect "ada still opens the app" browser_shows https://apps.example/sales/ 'Hello, ada.'
 }
 

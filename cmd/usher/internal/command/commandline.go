@@ -291,8 +291,8 @@ const maxSuggestions = 3
 
 // equivalents maps the commands of Consul, Serf and similar tools to those that do the same.
 var equivalents = map[string]string{
-	"alert":       "usher warning",
-	"alerts":      "usher warning",
+	"alert":       "usher warning (an alert is a warning that is sent to a receiver)",
+	"alerts":      "usher warning (an alert is a warning that is sent to a receiver)",
 	"force-leave": "usher node remove",
 	"group":       "usher user set USER --add-group GROUP (a group exists as soon as a user is in it)",
 	"info":        "usher status",

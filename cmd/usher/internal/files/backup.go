@@ -75,10 +75,8 @@ func libraryBackup(c *command.Call) error {
 	if err := confirmReplacing(c, to, l, max(l.Revision, l.Latest), files); err != nil {
 		return err
 	}
-	out := BackupResult{Library: name, Directory: dir, Revision: max(l.Revision, l.Latest), Unpublished: unpublished(c, l), listing: opts}
-	for _, path := range out.Unpublished {
-		fmt.Fprintf(c.Stderr, "warning: the backup lacks the unpublished changes of %q\n", path)
-	}
+	out := BackupResult{Library: name, Directory: dir, Revision: max(l.Revision, l.Latest), listing: opts}
+	out.Unpublished = warnOfUnpublished(c, l)
 	if err := out.save(c, to, files); err != nil {
 		return err
 	}
@@ -146,14 +144,17 @@ func (out *BackupResult) commit(c *command.Call, to *archive.Archive, files []ap
 	return nil
 }
 
-// unpublished returns the files whose latest changes a backup would lack. A failure must not prevent the backup.
-func unpublished(c *command.Call, l api.Library) []string {
+// warnOfUnpublished names and returns the files whose latest changes a backup will lack. A failure must not prevent the backup.
+func warnOfUnpublished(c *command.Call, l api.Library) []string {
 	if l.Mode != fsm.ModeFolder {
 		return nil
 	}
 	paths, err := command.InvokeWith(c, c.API.UnpublishedFiles, l.Name)
 	if err != nil || len(paths.Missing) > 0 {
 		fmt.Fprintln(c.Stderr, "warning: not all nodes could be checked for unpublished changes; see usher library status "+l.Name)
+	}
+	for _, path := range paths.Items {
+		fmt.Fprintf(c.Stderr, "warning: the backup lacks the unpublished changes of %q\n", path)
 	}
 	return paths.Items
 }

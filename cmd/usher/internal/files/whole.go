@@ -5,16 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/backup"
 	"github.com/ushercluster/usher/agent/library/archive"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
-	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -23,34 +22,42 @@ import (
 // publishPatience is how long a backup waits for changes in writable folders. A file that keeps changing is published once a minute.
 const publishPatience = 90 * time.Second
 
-// AwaitChanges waits until the libraries have what programs have written to their folders so far. It returns the paths, by library,
-// whose changes are still not published.
-func AwaitChanges(c *command.Call, libraries []api.Library) (map[string][]string, error) {
-	began, pending := c.Now(), map[string][]string{}
-	for _, l := range libraries {
-		if paths := unpublished(c, l); len(paths) > 0 {
-			pending[l.Name] = paths
-		}
-	}
+// Pending describes the changes in a library's writable folders that are not published.
+type Pending struct {
+	Paths   []string
+	Checked bool // all replicas have responded
+}
 
+// AwaitChanges waits until the libraries have what programs have written to their folders so far. It returns what is left, by library.
+func AwaitChanges(c *command.Call, libraries []api.Library) (map[string]Pending, error) {
+	began, pending := c.Now(), map[string]Pending{}
+	libraries = slices.DeleteFunc(libraries, func(l api.Library) bool { return l.Mode != fsm.ModeFolder })
 	err := c.PollUntil(func(g *command.Progress) (bool, error) {
-		for _, name := range slices.Sorted(maps.Keys(pending)) {
-			g.Show("waiting for the changes of %s/%s to be published", name, output.Printable(pending[name][0]))
-			now, err := command.InvokeWith(c, c.API.UnpublishedFiles, name)
-			if err != nil { // They stay pending, and the backup names them.
-				continue
-			}
-
-			pending[name] = slices.DeleteFunc(pending[name], func(path string) bool {
-				return !slices.Contains(now.Items, path) || hasVersionSince(c, name, path, began)
-			})
-			if len(pending[name]) == 0 {
-				delete(pending, name)
-			}
+		libraries = slices.DeleteFunc(libraries, func(l api.Library) bool {
+			p := pending[l.Name].recheck(c, l.Name, began)
+			pending[l.Name] = p
+			return p.Checked && len(p.Paths) == 0
+		})
+		if len(libraries) > 0 {
+			g.Show("waiting for the changes in library %s to be published", libraries[0].Name)
 		}
-		return len(pending) == 0 || c.Now().Sub(began) >= publishPatience, nil
+		return len(libraries) == 0 || c.Now().Sub(began) >= publishPatience, nil
 	})
 	return pending, err
+}
+
+// recheck returns what is left of the changes from before a time.
+func (p Pending) recheck(c *command.Call, library string, since time.Time) Pending {
+	now, err := command.InvokeWith(c, c.API.UnpublishedFiles, library)
+	switch checked := err == nil && len(now.Missing) == 0; {
+	case !p.Checked:
+		return Pending{now.Items, checked}
+	case checked:
+		p.Paths = slices.DeleteFunc(p.Paths, func(path string) bool {
+			return !slices.Contains(now.Items, path) || hasVersionSince(c, library, path, since)
+		})
+	}
+	return p
 }
 
 // hasVersionSince reports whether a file's current version was written after a time. A busy file has unpublished changes at any moment.
@@ -69,34 +76,22 @@ func MakePrivateDir(c *command.Call, dir string) error {
 	return unwritable(makeDir(c.Program, dir))
 }
 
-// Some names the first of a library's paths, and counts the others.
-func Some(library string, paths []string) string {
-	return strconv.Quote(library+"/"+paths[0]) + andMore(len(paths)-1)
-}
+// Some names the first path, and counts the others.
+func Some(paths []string) string { return strconv.Quote(paths[0]) + andMore(len(paths)-1) }
 
-// Saving says how SaveLibrary saves a library.
-type Saving struct {
-	Library     string
-	Dir         string // may have the files of an interrupted run
-	Previous    string // a backup whose unchanged files are linked; "" if there is none
-	Revision    uint64 // of the snapshot
-	AsOf        time.Time
-	Unpublished []string
-}
-
-// SaveLibrary saves a library's files as they were at the time of a snapshot. If the library no longer keeps one of these versions, it
-// saves a later state.
-func SaveLibrary(c *command.Call, s Saving) (BackupResult, error) {
-	out := BackupResult{Library: s.Library, Revision: s.Revision, Unpublished: s.Unpublished}
-	to, err := openArchive(c, s.Library, s.Dir)
+// SaveLibrary saves in dir the files that a library had at the time of a snapshot. If it no longer keeps one of these versions, a later
+// state is saved. dir may have the files of an interrupted run. Unchanged files are linked from previous, unless that is "".
+func SaveLibrary(c *command.Call, name, dir, previous string, of backup.Header, unpublished []string) (BackupResult, error) {
+	out := BackupResult{Library: name, Revision: of.Revision, Unpublished: unpublished}
+	to, err := openArchive(c, name, dir)
 	if err != nil {
 		return out, err
 	}
-	if s.Previous != "" {
-		to.Base, _ = archive.Open(s.Previous) // A damaged one lists no files, so all are copied.
+	if previous != "" {
+		to.Base, _ = archive.Open(previous) // A damaged one lists no files, so all are copied.
 	}
 
-	then, err := listFiles(c, s.Library, api.AsOf(s.AsOf))
+	then, err := listFiles(c, name, api.AsOf(of.AsOf))
 	files := then.Items
 	for i := range files {
 		files[i].Etag = strconv.FormatUint(files[i].Revision, 10) // In this backup, the version is the current one.
@@ -148,7 +143,7 @@ func RestoreLibrary(c *command.Call, name string, from *archive.Archive, revisio
 	case from == nil:
 		return out, errors.New("it is not in the backup")
 	case len(r.out.Damaged) > 0:
-		return out, fmt.Errorf("%s is damaged%s", r.out.Damaged[0], andMore(len(r.out.Damaged)-1))
+		return out, fmt.Errorf("usher library restore needs another backup of the damaged %s", Some(r.out.Damaged))
 	}
 	return out, fmt.Errorf("the backup lacks the listed version of %q%s", still[0].Path, andMore(len(still)-1))
 }

@@ -3,6 +3,7 @@ package machine
 import (
 	"context"
 	"path/filepath"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -19,16 +20,9 @@ func (h *Host) PlanRestoredStart(c *cli.Context, cfg config.Config, hasApps bool
 	}
 
 	// The node's own file, if it has been brought back, says whether this machine ran apps.
-	file, err := planEdit(h.DefaultConfig, func(file []byte) ([]byte, error) { return file, nil })
-	if err != nil {
-		return nil, err
-	}
-	has, _ := config.Load("the file", file.old) // cfg was read from it.
-	ranApps := hasAppsEngine(file.old) || hasApps && len(has["engines"].Texts) == 0
+	ranApps := slices.Contains(cfg.Engines, appsEntry) || hasApps && len(cfg.Engines) == 0
 	if ranApps && !c.IsSet("apps") && !h.Facts.Windows {
-		if err := c.Set("apps", "true"); err != nil {
-			return nil, err
-		}
+		_ = c.Set("apps", "true") // The command has this flag.
 	}
 
 	s, err := h.planStart(c, cfg, true)

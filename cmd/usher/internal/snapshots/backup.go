@@ -3,7 +3,6 @@ package snapshots
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -55,10 +54,13 @@ type backupResult struct {
 
 // directoryArg returns the command's directory as an absolute path.
 func directoryArg(c *cli.Context) (string, error) {
-	if c.Args().First() == "" { // An unset variable in a script must not stand for the working directory.
-		return "", command.Usage("specify a directory", "the directory's name is empty")
+	// Neither an unset variable in a script nor a guess at a subcommand may be taken for a directory.
+	arg := c.Args().First()
+	if slices.Contains([]string{"", "help", "list", "restore", "save", "schedule", "status"}, arg) {
+		return "", command.Usage("specify a path, such as /backup/manual; see also usher backup DIR --schedule, usher restore DIR and "+
+			"usher snapshot list", "%s takes a directory, not %q", c.Command.HelpName, arg)
 	}
-	return filepath.Abs(c.Args().First())
+	return filepath.Abs(arg)
 }
 
 func backUp(h *machine.Host, c *command.Call) error {
@@ -92,15 +94,15 @@ func backUp(h *machine.Host, c *command.Call) error {
 		return err
 	}
 	if len(out.Problems) > 0 {
-		return command.NewFailure(command.ExitIncomplete, errors.New("incomplete: "+output.Printable(strings.Join(out.Problems, "; "))),
-			"usher library status NAME shows the cause; no older backup was deleted")
+		return incomplete(out.Problems, "correct that, and run the command again; no older backup was deleted")
 	}
 
-	n, err := strconv.Atoi(keep.Value)
-	if err != nil {
-		return err
-	}
-	return to.Prune(n)
+	n, _ := strconv.Atoi(keep.Value) // The cluster accepts only a number.
+	return to.Prune(max(n, 1))
+}
+
+func incomplete(problems []string, next string) error {
+	return command.NewFailure(command.ExitIncomplete, errors.New("incomplete: "+output.Printable(strings.Join(problems, "; "))), next)
 }
 
 // notScheduled refuses a directory in which a node saves its own backups. That node could not write to what this command creates.
@@ -110,15 +112,13 @@ func notScheduled(h *machine.Host, c *command.Call, dir string) error {
 		return err
 	}
 
-	name := ""
-	if h.SavesSnapshotsIn(c.CLI, dir) {
-		name = "this node"
-	} else if i := slices.IndexFunc(nodes.Items, func(n api.Node) bool { return snapshot.IsScheduledBy(dir, n.ID) }); i >= 0 {
-		name = "node " + nodes.Items[i].Name
-	} else {
+	i := slices.IndexFunc(nodes.Items, func(n api.Node) bool {
+		return snapshot.IsScheduledBy(dir, n.ID) || n.Self && h.SavesSnapshotsIn(c.CLI, dir)
+	})
+	if i < 0 {
 		return nil
 	}
-	return command.Failed("choose another directory", "%s is the snapshot_dir of %s, which saves its own backups there", dir, name)
+	return command.Failed("choose another directory", "%s is the snapshot_dir of node %s", dir, nodes.Items[i].Name)
 }
 
 // saveAll saves a snapshot, and then the libraries as they were at its time.
@@ -127,20 +127,16 @@ func saveAll(c *command.Call, dir string) (to snapshot.Manual, out backupResult,
 	if err != nil {
 		return to, out, err
 	}
-	unpublished, err := files.AwaitChanges(c, libraries.Items)
-	if err != nil {
-		return to, out, err
-	}
-	row, err := command.Invoke(c, c.API.Cluster)
+	pending, err := files.AwaitChanges(c, libraries.Items)
 	if err != nil {
 		return to, out, err
 	}
 
-	to = snapshot.NewManual(dir, row.ID, c.Now())
-	if err := command.WriteAtomically(to.Unfinished(), func(f *os.File) error { return download(c, f) }); err != nil {
+	file := filepath.Join(dir, "snapshot.part")
+	if err := command.WriteAtomically(file, func(f *os.File) error { return download(c, f) }); err != nil {
 		return to, out, err
 	}
-	if out.Snapshot, err = inspect(to.Unfinished(), nil, c.Now); err != nil {
+	if out.Snapshot, err = inspect(file, nil, c.Now); err != nil {
 		return to, out, err
 	}
 	if libraries, err = command.ListAll(c, c.API.Libraries); err != nil { // One may have been added during the wait.
@@ -149,10 +145,10 @@ func saveAll(c *command.Call, dir string) (to snapshot.Manual, out backupResult,
 
 	// Libraries that programs are writing to come first, while they still have the snapshot's versions.
 	slices.SortStableFunc(libraries.Items, func(a, b api.Library) int { return cmp.Compare(b.Latest, a.Latest) })
-	out.Libraries = []files.BackupResult{}
+	to, out.Libraries = snapshot.NewManual(dir, out.Snapshot.ClusterID, c.Now()), []files.BackupResult{}
 	for _, l := range libraries.Items {
 		if l.Created <= out.Snapshot.Revision {
-			out.saveLibrary(c, to, l.Name, unpublished[l.Name])
+			out.saveLibrary(c, to, l, pending[l.Name])
 		}
 	}
 	if c.Ctx.Err() != nil {
@@ -161,30 +157,32 @@ func saveAll(c *command.Call, dir string) (to snapshot.Manual, out backupResult,
 
 	slices.SortFunc(out.Libraries, func(a, b files.BackupResult) int { return cmp.Compare(a.Library, b.Library) })
 	out.Snapshot.File = to.Snapshot()
-	return to, out, durable.Rename(to.Unfinished(), to.Snapshot())
+	return to, out, to.Finish(file, out.Problems)
 }
 
 // saveLibrary adds a library to the backup, and records what it could not save. A failure does not stop the other libraries.
-func (out *backupResult) saveLibrary(c *command.Call, to snapshot.Manual, name string, unpublished []string) {
-	final, unfinished, previous := to.Library(name)
-	saved, err := files.SaveLibrary(c, files.Saving{
-		Library: name, Dir: unfinished, Previous: previous, Revision: out.Snapshot.Revision, AsOf: out.Snapshot.AsOf, Unpublished: unpublished,
-	})
+func (out *backupResult) saveLibrary(c *command.Call, to snapshot.Manual, l api.Library, pending files.Pending) {
+	lacks := func(text string) { out.Problems = append(out.Problems, "library "+l.Name+": "+text) }
+	final, unfinished, previous := to.Library(l.Name)
+	saved, err := files.SaveLibrary(c, l.Name, unfinished, previous, out.Snapshot.Header, pending.Paths)
 	if err == nil {
 		err = cmp.Or(os.RemoveAll(final), durable.Rename(unfinished, final)) // An interrupted run may have used the name.
 	}
 	if err != nil {
-		out.Problems = append(out.Problems, fmt.Sprintf("library %s was not saved: %v", name, err))
+		lacks(strings.TrimSuffix("not saved: "+err.Error()+" ("+c.Explain(err).Next+")", " ()"))
 		return
 	}
 
 	saved.Directory = final
 	out.Libraries = append(out.Libraries, saved)
 	if len(saved.Missing) > 0 {
-		out.Problems = append(out.Problems, "no reachable node has "+files.Some(name, saved.Missing))
+		lacks("no reachable node has " + files.Some(saved.Missing))
 	}
-	if len(unpublished) > 0 {
-		out.Problems = append(out.Problems, "the latest changes of "+files.Some(name, unpublished)+" are not published")
+	if len(pending.Paths) > 0 {
+		lacks("the latest changes of " + files.Some(pending.Paths) + " are not published (close such files, or have the library ignore them)")
+	}
+	if l.Mode == fsm.ModeFolder && !pending.Checked {
+		lacks("a node that does not respond may have unpublished changes")
 	}
 }
 

@@ -63,12 +63,12 @@ func choose(all []snapshot.Stored, librariesOf func(snapshot.Stored) ([]string, 
 		if flaw == nil && s.Header.ClusterID == fallback.Header.ClusterID {
 			return choice{s, libraries, skipped}, nil
 		} else if flaw != nil {
-			skipped = append(skipped, fmt.Sprintf("%s: %v", s.File, flaw))
+			skipped = append(skipped, fmt.Sprintf("skipping %s: %v", s.File, flaw))
 		}
 	}
 
 	if fallback == nil {
-		return choice{}, command.Failed("use another copy of the backup", "no backup can be read; the newest is %s", skipped[0])
+		return choice{}, command.Failed("use another copy of the backup", "no backup can be read: %s", skipped[0])
 	}
 	return *fallback, nil
 }

@@ -3,7 +3,6 @@ package snapshots
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -104,8 +103,8 @@ func (r *rebuild) createNode(ctx context.Context, all []snapshot.Stored) error {
 	if r.from, err = choose(all, func(s snapshot.Stored) ([]string, error) { return librariesIn(s, key) }); err != nil {
 		return err
 	}
-	for _, why := range r.from.skipped {
-		fmt.Fprintln(r.Stderr, "warning: skipping "+output.Printable(why))
+	for _, text := range slices.Concat(r.from.skipped, r.from.Lacks()) {
+		fmt.Fprintln(r.Stderr, "warning: "+output.Printable(text))
 	}
 
 	start, err := r.PlanRestoredStart(r.cli, r.cfg, slices.Contains(r.from.libraries, api.AppsLibrary))
@@ -129,8 +128,7 @@ func (r *rebuild) createNode(ctx context.Context, all []snapshot.Stored) error {
 		return start(ctx)
 	}
 	if len(r.from.libraries) > 0 {
-		return command.NewFailure(command.ExitIncomplete, errors.New("incomplete: the libraries need a running agent"),
-			"start this node, and run the same command again")
+		return incomplete([]string{"the libraries need a running agent"}, "start this node, and run the same command again")
 	}
 	return nil
 }
@@ -240,7 +238,7 @@ func (r *rebuild) incomplete() error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return command.NewFailure(command.ExitIncomplete, errors.New("incomplete: "+output.Printable(strings.Join(problems, "; "))),
+	return incomplete(problems,
 		"join the other machines, and run the same command again; if files stay missing, see docs/operate/runbook.md#library-files-are-lost")
 }
 

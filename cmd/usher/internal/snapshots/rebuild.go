@@ -150,7 +150,7 @@ func (r *rebuild) fillLibraries(ctx context.Context, all []snapshot.Stored) erro
 			return command.ExplainConnection(err, client.Address())
 		}
 	}
-	libraries, err := awaitLibraries(c, r.from.libraries, replicaPatience, "a replica", hasReplica)
+	libraries, err := awaitLibraries(c, r.from.libraries, replicaPatience, "a replica", isUsable)
 	if err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func (r *rebuild) fillLibraries(ctx context.Context, all []snapshot.Stored) erro
 	var filled []string
 	for _, l := range libraries {
 		done := files.Restored{Library: l.Name, Missing: l.Files, Problem: awaitedReplica(l)}
-		if hasReplica(l) {
+		if slices.ContainsFunc(l.Carriers, isUsable) {
 			from, _ := r.from.Library(l.Name) // What it lacks remains missing, and is reported as such.
 			if done, err = files.RestoreLibrary(c, l.Name, from, r.from.Header.Revision); err != nil {
 				done.Problem = err.Error()
@@ -169,8 +169,11 @@ func (r *rebuild) fillLibraries(ctx context.Context, all []snapshot.Stored) erro
 		r.out.Libraries = append(r.out.Libraries, done)
 	}
 
+	// A new replica counts as complete for a moment, until it has compared its folder with the state.
+	isFilled := func(r api.Carrier) bool { return r.Complete && c.Now().Sub(r.At) > time.Second }
+
 	// The files are safe by now, so a large library that takes longer is no failure.
-	_, err = awaitLibraries(c, filled, installPatience, "its files", func(l api.Library) bool { return l.Whole > 0 })
+	_, err = awaitLibraries(c, filled, installPatience, "its files", isFilled)
 	return err
 }
 
@@ -196,15 +199,15 @@ func (r *rebuild) origin(c *command.Call, all []snapshot.Stored) (choice, error)
 	return choose(all, func(snapshot.Stored) ([]string, error) { return names, nil })
 }
 
-// awaitLibraries returns the named libraries once all of them are ready, or after a time.
-func awaitLibraries(c *command.Call, names []string, limit time.Duration, what string, ready func(api.Library) bool) ([]api.Library, error) {
+// awaitLibraries returns the named libraries once each has a replica that is ready, or after a time.
+func awaitLibraries(c *command.Call, names []string, limit time.Duration, what string, ready func(api.Carrier) bool) ([]api.Library, error) {
 	var out []api.Library
 	began := c.Now()
 	err := c.PollUntil(func(g *command.Progress) (bool, error) {
 		all, err := command.ListAll(c, c.API.Libraries)
 		out = slices.DeleteFunc(all.Items, func(l api.Library) bool { return !slices.Contains(names, l.Name) })
 
-		i := slices.IndexFunc(out, func(l api.Library) bool { return !ready(l) })
+		i := slices.IndexFunc(out, func(l api.Library) bool { return !slices.ContainsFunc(l.Carriers, ready) })
 		if i >= 0 {
 			g.Show("library %s is waiting for %s", out[i].Name, what)
 		}
@@ -213,9 +216,7 @@ func awaitLibraries(c *command.Call, names []string, limit time.Duration, what s
 	return out, err
 }
 
-func hasReplica(l api.Library) bool {
-	return slices.ContainsFunc(l.Carriers, func(r api.Carrier) bool { return !r.Down && r.Folder != "" })
-}
+func isUsable(r api.Carrier) bool { return !r.Down && r.Folder != "" }
 
 // awaitedReplica says which node a library without a replica needs.
 func awaitedReplica(l api.Library) string {

@@ -71,6 +71,7 @@ func files(ctx context.Context, args []string, out, progress io.Writer) error {
 	if min(rounds, large, saves) < 1 || among < saves {
 		return fmt.Errorf("%w: --rounds, --megabytes and --saves must be at least 1, and --among at least --saves", report.ErrUsage)
 	}
+
 	var facts []string
 	var tables []report.Table
 	var goals []report.Goal

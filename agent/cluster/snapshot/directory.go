@@ -204,7 +204,8 @@ func (s Stored) Library(name string) (best *archive.Archive, flaw error) {
 		if newest == nil || a.Revision > newest.Revision {
 			newest = a
 		}
-		if a.Revision >= s.Header.Revision && (best == nil || a.Revision < best.Revision) && a.IsWhole() {
+		isCloser := best == nil || a.Revision < best.Revision
+		if a.Revision >= s.Header.Revision && isCloser && a.IsWhole() {
 			best = a
 		}
 	}

@@ -64,6 +64,7 @@ func libraryBackup(c *command.Call) error {
 	if err := NotInLibrary(dir); err != nil {
 		return err
 	}
+
 	l, files, err := consistentListing(c, name, opts...)
 	if err != nil {
 		return err
@@ -75,11 +76,13 @@ func libraryBackup(c *command.Call) error {
 	if err := confirmReplacing(c, to, l, max(l.Revision, l.Latest), files); err != nil {
 		return err
 	}
+
 	out := BackupResult{Library: name, Directory: dir, Revision: max(l.Revision, l.Latest), listing: opts}
 	out.Unpublished = warnOfUnpublished(c, l)
 	if err := out.save(c, to, files); err != nil {
 		return err
 	}
+
 	err = c.PrintState(out, l.Meta, func(o *output.Printer) {
 		o.Line("%s, %s in %s; %s copied, %s", output.Plural(out.Files, "file"), output.Bytes(uint64(out.Bytes)), dir,
 			output.Plural(out.Copied, "file"), output.Bytes(uint64(out.CopiedBytes)))

@@ -106,8 +106,9 @@ func (p BackupPlan) checkDir(unsuitable []string) error {
 		if slices.Contains(unsuitable, at) {
 			return fmt.Errorf("the service cannot keep backups in %s", at)
 		}
-		if info, err := os.Stat(at); err == nil && at != resolved(p.dir) && info.Mode()&0o011 == 0 && !p.isServices(at) {
-			return fmt.Errorf("the service's user cannot enter %s", at)
+		above := filepath.Dir(at)
+		if info, err := os.Stat(above); err == nil && info.Mode()&0o011 == 0 && !p.isServices(above) {
+			return fmt.Errorf("the service's user cannot enter %s", above)
 		}
 	}
 

@@ -302,7 +302,7 @@ apps_and_sign_in() {
   start_apps
   follow serve/apps 'Run your first app' '1,/^Then deploy/{/^Then deploy/!d}; s/ --follow//'
   follow serve/sign-in 'Set up' '/user add ada/d; /--url/d' # the first guide has added her
-  follow serve/sign-in 'Local users' 's/-group finance/-group sales/'
+  follow serve/sign-in 'Local users' 's/--add-group finance/--add-group staff --add-group sales/'
   expect "ada opens the app, although no command for it had --https" browser_shows http://apps.example/sales/ 'Hello, ada.'
   follow serve/sign-in Grants
   expect "and the wiki, with her grant" sign_in 2

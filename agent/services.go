@@ -77,9 +77,12 @@ func (a *Agent) runHomes(ctx context.Context, r *running) error {
 }
 
 func (a *Agent) runAutopilot(ctx context.Context, r *running) error {
+	changed, unsubscribe := r.gossip.SubscribeStatus()
+	defer unsubscribe()
+
 	return autopilot.Run(ctx, autopilot.Config{
 		Node: a.node, Store: r.store, Vault: a.vault, Nodes: a.nodes, Started: r.started, LongestSession: projection.LongestSession,
-		SavedAtLevel: r.saver.SavedAtLevel, Reach: a.calls.Reach,
+		SavedAtLevel: r.saver.SavedAtLevel, Reach: a.calls.Reach, StatusChanged: changed,
 	})
 }
 

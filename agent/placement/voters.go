@@ -160,3 +160,23 @@ func NextVoterChange(current, want []peer.ID, caughtUp func(peer.ID) bool) (Vote
 	}
 	return VoterChange{}, false
 }
+
+// FirstVoters returns the two nodes that a cluster with one voter promotes without observing them first, or nil. Such a cluster
+// survives no failure, so waiting protects it less than three voters do. One node is not enough, because a cluster with two voters
+// stops if either fails.
+func FirstVoters(current, want []peer.ID, hasWholeLog func(peer.ID) bool) []peer.ID {
+	if len(current) != 1 || len(want) < 3 {
+		return nil
+	}
+
+	var ready []peer.ID
+	for _, id := range want {
+		if id != current[0] && hasWholeLog(id) {
+			ready = append(ready, id)
+		}
+		if len(ready) == 2 {
+			return ready
+		}
+	}
+	return nil
+}

@@ -45,6 +45,30 @@ func TestVotersArePromotedAndDemotedAsNodesJoinFailAndReturn(t *testing.T) {
 	testkit.Golden(t, "testdata/voters.txt", out.Bytes())
 }
 
+func TestOnlyASingleVoterPromotesTwoNodesWithoutWaiting(t *testing.T) {
+	ids := func(list string) (out []peer.ID) {
+		for id := range strings.FieldsSeq(list) {
+			out = append(out, peer.ID(id))
+		}
+		return out
+	}
+	for name, tc := range map[string]struct{ current, want, ready, first string }{
+		"both are ready":          {"b", "a b c", "a b c", "a c"},
+		"one is behind":           {"b", "a b c", "a b", ""},
+		"only one has joined":     {"a", "a b", "a b", ""},
+		"four are ready":          {"a", "a b c d e", "a b c d e", "b c"},
+		"two of four are ready":   {"a", "a b c d e", "c e", "c e"},
+		"a ready one is unwanted": {"a", "a b c", "b d", ""},
+		"two voters":              {"a b", "a b c d e", "c d e", ""},
+		"three voters":            {"a b c", "a b c d e", "d e", ""},
+	} {
+		got := FirstVoters(ids(tc.current), ids(tc.want), func(id peer.ID) bool { return slices.Contains(ids(tc.ready), id) })
+		if !slices.Equal(got, ids(tc.first)) {
+			t.Errorf("%s: FirstVoters = %v, want %v", name, got, ids(tc.first))
+		}
+	}
+}
+
 // voterModel is a cluster to which voter changes are applied at once.
 type voterModel struct {
 	servers []Server

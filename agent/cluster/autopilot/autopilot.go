@@ -6,6 +6,7 @@
 // after a node is removed, and the CA on request.
 //
 //	every 500 ms: state, gossip, Raft --> the first step that is due --> one command or one Raft membership change
+//	a node's status changes, or a step succeeds --> the same at once, but only for Raft's members and voters
 //
 // It takes one step at a time, each based on the current state, so a new leader can resume after any step.
 package autopilot
@@ -30,6 +31,8 @@ import (
 
 const (
 	stepEvery = 500 * time.Millisecond
+	// firstRecheck is the first pause after an event. The pauses double up to stepEvery, because no event reports that a node has caught up.
+	firstRecheck = 5 * time.Millisecond
 	// A node has caught up when its log has stayed within caughtUpLag entries of the leader's for caughtUpHold.
 	caughtUpLag  = 100
 	caughtUpHold = 2 * time.Second
@@ -54,6 +57,8 @@ type Config struct {
 	Vault   *vault.Vault
 	Nodes   Nodes
 	Started time.Time // when this agent started
+	// StatusChanged receives a value when the gossip status of any node has changed.
+	StatusChanged <-chan struct{}
 	// LongestSession returns the maximum session lifetime. A retired cookie key must be kept for that long.
 	LongestSession func(fsm.View) time.Duration
 	// SavedAtLevel reports whether there is a snapshot with which the cluster could return to a feature level. It must not block.
@@ -100,40 +105,71 @@ func newAutopilot(c Config) *Autopilot {
 // Run maintains the cluster until ctx ends, which happens when this node loses leadership.
 func Run(ctx context.Context, c Config) error {
 	a := newAutopilot(c)
+	tick := cadence.Next(stepEvery)
+	steps, pause := a.allSteps, stepEvery
 	for {
-		if err := a.takeStep(ctx); err != nil && ctx.Err() == nil {
+		acted, err := a.takeStep(ctx, steps)
+		switch {
+		case err != nil && ctx.Err() == nil:
 			a.Log.Warn().Err(err).Msg("cluster maintenance failed; will retry")
+			pause = stepEvery
+		case acted:
+			pause = firstRecheck
 		}
+
+		var recheck <-chan time.Time
+		if pause < stepEvery {
+			recheck = time.After(pause)
+		}
+
+		steps = a.memberSteps
 		select {
-		case <-cadence.Next(stepEvery):
+		case <-tick:
+			tick = cadence.Next(stepEvery)
+			steps = a.allSteps
+		case <-c.StatusChanged:
+			pause = firstRecheck
+		case <-recheck:
+			pause *= 2
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// takeStep runs the steps in order of priority, and stops at the first one that acts or fails.
-func (a *Autopilot) takeStep(ctx context.Context) error {
-	view := a.store.View()
-	if view.Cluster() == nil {
-		return nil
-	}
+// A step does the next piece of one job, and reports whether there was any.
+type step func(context.Context, fsm.View) (bool, error)
 
+// memberSteps returns the steps that also run between ticks. The others keep their pace, which limits the load from sweeps and gives
+// all nodes time to learn of a new key before the old one is removed.
+func (a *Autopilot) memberSteps(fsm.View) []step {
+	return []step{a.dropRemoved, a.addMembers, a.moveVoters}
+}
+
+// allSteps returns the steps of a tick, in order of priority.
+func (a *Autopilot) allSteps(view fsm.View) []step {
 	// Raising the level may need all that comes before it, because it needs a quorum and the report of every node.
-	steps := []func(context.Context, fsm.View) (bool, error){
-		a.yieldIfUnreachable, a.fillFromStandby, a.dropRemoved, a.addMembers, a.moveVoters, a.copyDataKeys, a.raiseLevel,
-	}
+	steps := slices.Concat([]step{a.yieldIfUnreachable, a.fillFromStandby}, a.memberSteps(view), []step{a.copyDataKeys, a.raiseLevel})
 	if view.FeatureLevel() >= fsm.StartLevel {
 		steps = append(steps, a.rotatePassKeys, a.rotateCookieKeys, a.replaceDataKey, a.keepAssertionKeys, a.replaceCA, a.mergeSeats,
 			a.sweepFiles, a.expireFiles, a.addLogLibrary)
 	}
+	return steps
+}
 
-	for _, step := range steps {
-		if done, err := step(ctx, view); done || err != nil {
-			return err
+// takeStep runs the steps in order, and stops at the first one that acts or fails.
+func (a *Autopilot) takeStep(ctx context.Context, steps func(fsm.View) []step) (acted bool, err error) {
+	view := a.store.View()
+	if view.Cluster() == nil {
+		return false, nil
+	}
+
+	for _, step := range steps(view) {
+		if acted, err := step(ctx, view); acted || err != nil {
+			return acted, err
 		}
 	}
-	return nil
+	return false, nil
 }
 
 // dropRemoved removes Raft members that are no longer in the node table. They have normally been demoted already. If the leader
@@ -198,7 +234,8 @@ func firstNonmember(nodes []*fsm.Node, members []peer.ID) *fsm.Node {
 	return nil
 }
 
-// moveVoters promotes or demotes one node to approach the set of voters that placement.Voters selects.
+// moveVoters approaches the set of voters that placement.Voters selects. It promotes or demotes one node, or promotes the two that
+// placement.FirstVoters returns.
 func (a *Autopilot) moveVoters(ctx context.Context, view fsm.View) (bool, error) {
 	st := a.store.Status()
 	var servers []placement.Server
@@ -218,16 +255,36 @@ func (a *Autopilot) moveVoters(ctx context.Context, view fsm.View) (bool, error)
 	current := slices.Clone(st.Voters)
 	slices.Sort(current)
 	want := placement.Voters(servers)
+
+	hasWholeLog := func(id peer.ID) bool {
+		// A node becomes a member before its agent starts, so the first dials have failed and the next ones may be a second away.
+		a.store.Redial(id)
+		return a.hasLog(ctx, id, st.LastIndex, 0) // The whole log of a new cluster is shorter than caughtUpLag.
+	}
+	if first := placement.FirstVoters(current, want, hasWholeLog); first != nil {
+		return true, a.promote(ctx, first...)
+	}
+
 	change, ok := placement.NextVoterChange(current, want, func(id peer.ID) bool { return a.caughtUp(ctx, id, st.LastIndex) })
 	if !ok {
 		return false, nil
 	}
 	if change.Promote {
-		a.Log.Info().Str(logs.Peer, string(change.ID)).Msg("promoting node to voter")
-		return true, a.store.AddVoter(ctx, change.ID)
+		return true, a.promote(ctx, change.ID)
 	}
 	a.Log.Info().Str(logs.Peer, string(change.ID)).Msg("demoting voter")
 	return true, a.store.Demote(ctx, change.ID)
+}
+
+// promote makes the nodes voters, one directly after the other. It stops at the first failure.
+func (a *Autopilot) promote(ctx context.Context, ids ...peer.ID) error {
+	for _, id := range ids {
+		a.Log.Info().Str(logs.Peer, string(id)).Msg("promoting node to voter")
+		if err := a.store.AddVoter(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func isServer(n *fsm.Node) bool { return n.Class == peer.ClassServer }
@@ -252,13 +309,17 @@ func (a *Autopilot) isLost(ctx context.Context, id peer.ID) bool {
 	return err != nil
 }
 
-// caughtUp asks a node for its last log index. It reports whether the node has stayed within caughtUpLag entries of the index last
-// for the duration caughtUpHold.
-func (a *Autopilot) caughtUp(ctx context.Context, id peer.ID, last uint64) bool {
+// hasLog asks a node for its last log index, and reports whether that is at most lag entries behind the index last.
+func (a *Autopilot) hasLog(ctx context.Context, id peer.ID, last, lag uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	index, err := a.store.Progress(ctx, id)
-	if err != nil || index+caughtUpLag < last {
+	return err == nil && index+lag >= last
+}
+
+// caughtUp reports whether a node has stayed within caughtUpLag entries of the index last for the duration caughtUpHold.
+func (a *Autopilot) caughtUp(ctx context.Context, id peer.ID, last uint64) bool {
+	if !a.hasLog(ctx, id, last, caughtUpLag) {
 		delete(a.caughtUpSince, id)
 		return false
 	}

@@ -182,10 +182,19 @@ func (l *links) awaitReachable(id raft.ServerID) {
 			redial = time.Now().Add(pause)
 		}
 
-		waitFor(ctx, up, poll)
+		select {
+		case <-l.hub.AwaitRetry(peer.ID(id)):
+			redial = time.Now()
+		case <-up:
+		case <-time.After(poll):
+		case <-ctx.Done():
+		}
 		cancel()
 	}
 }
+
+// Redial makes replication and the pulse dial a node now, if they are pausing after a failed attempt. Each call may cost handshakes.
+func (l *links) Redial(id peer.ID) { l.hub.Retry(id) }
 
 func (l *links) canDial(ctx context.Context, id peer.ID) bool {
 	ctx, cancel := context.WithTimeout(ctx, redialTimeout)

@@ -53,6 +53,7 @@ type Membership struct {
 	joined       chan struct{}    // memberlist reported a new node; see noteJoin
 	joinsDue     <-chan time.Time // when new nodes are to be listed; used only by Run
 	subs         subscribers
+	statusSubs   subscribers
 	lastActivity atomic.Int64 // when memberlist last gossiped or reported a status change, in Unix nanoseconds
 	queried      queried      // used only by Run
 
@@ -178,6 +179,9 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	m.addresses.forget(last, next)
 	m.reports.prune(next)
 	m.subs.notify()
+	if len(changes) > 0 {
+		m.statusSubs.notify()
+	}
 	return changes
 }
 
@@ -247,6 +251,11 @@ func (m *Membership) Peer(id peer.ID) (peer.Peer, bool) { return findPeer(m.Peer
 // Subscribe returns a channel that receives a value whenever Peers changes, including its loads, until cancel is called. Several
 // changes may be coalesced into one value. Each listener needs its own channel. The channel is never closed.
 func (m *Membership) Subscribe() (changed <-chan struct{}, cancel func()) { return m.subs.add() }
+
+// SubscribeStatus is like Subscribe, but only for changes of a peer's status or boot.
+func (m *Membership) SubscribeStatus() (changed <-chan struct{}, cancel func()) {
+	return m.statusSubs.add()
+}
 
 // Report gossips our newest load as often as the budget of 20 KB/s per node allows:
 // once a second in small clusters. It sets Seq and Received, drops documents beyond

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -91,6 +92,7 @@ type Hub struct {
 	beats   map[peer.ID]Beat            // the latest frame from each node, even if it is down
 	waiting map[uint64]*query           // queries that await responses, by nonce
 	up      map[peer.ID][]chan struct{} // waiters registered by AwaitUp
+	retries map[peer.ID]chan struct{}   // waiters registered by AwaitRetry
 	ended   bool
 }
 
@@ -109,6 +111,7 @@ func New(cfg Config) *Hub {
 		cfg: cfg, log: cfg.Log, metrics: newMetrics(cfg.Registerer),
 		peersChanged: make(chan struct{}, 1), reads: make(chan struct{}, maxReads),
 		links: map[peer.ID]*link{}, beats: map[peer.ID]Beat{}, waiting: map[uint64]*query{}, up: map[peer.ID][]chan struct{}{},
+		retries: map[peer.ID]chan struct{}{},
 	}
 }
 
@@ -225,6 +228,7 @@ func (h *Hub) forgetOthers(peers map[peer.ID]bool) {
 			delete(h.beats, id)
 		}
 	}
+	maps.DeleteFunc(h.retries, func(id peer.ID, _ chan struct{}) bool { return !peers[id] })
 	for id, l := range h.links {
 		if !peers[id] {
 			l.hangUp()
@@ -258,17 +262,36 @@ func (h *Hub) keepConnected(ctx context.Context, wg *sync.WaitGroup, id peer.ID)
 			wait = redialFirst
 		}
 		// Add jitter, so that the nodes of a starting cluster do not all dial at once.
-		t := time.NewTimer(wait/2 + rand.N(wait/2))
 		select {
-		case <-t.C:
+		case <-time.After(wait/2 + rand.N(wait/2)):
+		case <-h.AwaitRetry(id):
 		case <-ctx.Done():
-			t.Stop()
 		}
 		// Back off unless the connection became usable. A node that does not know us accepts the connection but closes it at once.
 		if !established {
 			wait = min(2*wait, redialMax)
 		}
 	}
+}
+
+// Retry ends the current pauses between attempts to reach a node: the hub's own, and those of the callers of AwaitRetry.
+func (h *Hub) Retry(id peer.ID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if ch := h.retries[id]; ch != nil {
+		close(ch)
+		delete(h.retries, id)
+	}
+}
+
+// AwaitRetry returns a channel that the next call of Retry for the node closes.
+func (h *Hub) AwaitRetry(id peer.ID) <-chan struct{} {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.retries[id] == nil {
+		h.retries[id] = make(chan struct{})
+	}
+	return h.retries[id]
 }
 
 // Latest returns the latest information from a node, or false if it has never sent a frame.

@@ -29,12 +29,14 @@ Usage:
   bench.sh scale [--nodes N,N|none] [--simulated N,N|none] [--settle DURATION] [--time DURATION]
       CPU time, memory, connections and traffic of the central node and the others in idle clusters of 3, 10 and 30
       agents, and of 100 nodes in fake time. Needs ss; --simulated 300 needs more than 10 GB of memory
-  bench.sh scale [--together N] [--trials N] [--group N] [--consul PATH] [--against BINARY]
-      also how fast 60 agents that start together form a cluster, and recover from a restart of all, beside Consul if
-      it is installed; ten minutes. --together 0 skips this, and --group starts them in groups of that size
+  bench.sh scale [--only NAME,...] [--together N] [--trials N] [--group N] [--consul PATH] [--against BINARY]
+      also how fast agents that start together form a cluster, beside Consul 2 if it is installed; ten minutes.
+      --group starts them in groups of that size. An agent of either product that crashes fails the run
+      parts: idle (the costs above), three (three agents, until all vote), form (60 agents, or --together),
+             restart (form, and then queries and a restart of all)
   bench.sh failover [--kills N] [--moves N] [--nodes N,N] [--only losses|stalls] [--consul PATH]
       how long writes are unavailable when the leader is killed, stopped, cut off, or moved as planned;
-      and what works while all agents stall, beside Consul if it is installed (conda-forge has it);
+      and what works while all agents stall, beside Consul 2 if it is installed;
       35 minutes. Cutting off needs root
   bench.sh door [--rounds N] [--time DURATION] [--work NAME,...] [--connections N] [--sockets N]
       the door's CPU time per request and memory per WebSocket, compared with HAProxy, nginx and Caddy;

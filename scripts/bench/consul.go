@@ -33,7 +33,7 @@ func describeConsul(ctx context.Context, binary string) (fact string, found bool
 	return fact, true
 }
 
-// consulCluster is a set of Consul agents on loopback, with their default timing.
+// consulCluster is a set of Consul agents on loopback.
 type consulCluster struct {
 	processes []*cluster.Process
 	apis      []string
@@ -43,6 +43,10 @@ type consulCluster struct {
 // newConsul creates n agents without starting them.
 func newConsul(ctx context.Context, binary, dir string, n int) (*consulCluster, error) {
 	const portsEach = 3 // HTTP, gossip and Raft
+	const offline = `disable_update_check = true
+		reporting { license { enabled = false } }
+		ports { dns = -1, serf_wan = -1, grpc = -1, grpc_tls = -1 }`
+
 	addrs, err := cluster.FreePorts(ctx, portsEach*n)
 	if err != nil {
 		return nil, err
@@ -53,10 +57,10 @@ func newConsul(ctx context.Context, binary, dir string, n int) (*consulCluster, 
 		name := fmt.Sprintf("c%d", i+1)
 		p := &cluster.Process{Name: name, Log: filepath.Join(dir, name+".log"), Args: []string{
 			binary, "agent", "-node", name, "-data-dir", filepath.Join(dir, name), "-log-level", "warn",
-			"-bind", "127.0.0.1", "-http-port", port(i, 0), "-serf-lan-port", port(i, 1), "-server-port", port(i, 2),
-			"-serf-wan-port", "-1", "-dns-port", "-1", "-retry-join", addrs[1], "-retry-interval", "1s", "-hcl", "disable_update_check = true",
+			"-bind", "127.0.0.1", "-client", "127.0.0.1", "-hcl", offline,
+			"-http-port", port(i, 0), "-serf-lan-port", port(i, 1), "-server-port", port(i, 2),
+			"-retry-join", addrs[1], "-retry-interval", "100ms", // short, because the first agent may not be listening yet
 		}}
-		p.Again = true // Consul 1.7 sometimes crashes while it starts on a busy machine.
 		if i < consulServers {
 			p.Args = append(p.Args, "-server", "-bootstrap-expect", fmt.Sprint(min(n, consulServers)))
 		}
@@ -65,8 +69,9 @@ func newConsul(ctx context.Context, binary, dir string, n int) (*consulCluster, 
 	return c, nil
 }
 
-// secure turns on what usher always has: mutual TLS, encrypted gossip and access control.
-func (c *consulCluster) secure(ctx context.Context, binary, dir string) error {
+// configureForProduction turns on what usher always has: mutual TLS, encrypted gossip and access control. It also selects the fastest
+// Raft timing, because with the default one the first election alone takes five to ten seconds.
+func (c *consulCluster) configureForProduction(ctx context.Context, binary, dir string) error {
 	for _, args := range []string{"tls ca create", "tls cert create -server"} {
 		cmd := exec.CommandContext(ctx, binary, strings.Fields(args)...)
 		cmd.Dir = dir
@@ -76,15 +81,20 @@ func (c *consulCluster) secure(ctx context.Context, binary, dir string) error {
 		}
 	}
 	c.token = rand.Text()
-	config := fmt.Sprintf(`ca_file = "%[1]s/consul-agent-ca.pem"
-		cert_file = "%[1]s/dc1-server-consul-0.pem"
-		key_file = "%[1]s/dc1-server-consul-0-key.pem"
-		verify_incoming_rpc = true
-		verify_outgoing = true
-		verify_server_hostname = true
+	config := fmt.Sprintf(`tls {
+			internal_rpc {
+				ca_file = "%[1]s/consul-agent-ca.pem"
+				cert_file = "%[1]s/dc1-server-consul-0.pem"
+				key_file = "%[1]s/dc1-server-consul-0-key.pem"
+				verify_incoming = true
+				verify_outgoing = true
+				verify_server_hostname = true
+			}
+		}
 		encrypt = %[2]q
+		performance { raft_multiplier = 1 }
 		limits { rpc_max_conns_per_client = 0 } # all agents have the same address
-		acl { enabled = true, default_policy = "deny", tokens { master = %[3]q, agent = %[3]q } }`,
+		acl { enabled = true, default_policy = "deny", tokens { initial_management = %[3]q, agent = %[3]q } }`,
 		dir, base64.StdEncoding.EncodeToString([]byte(rand.Text()[:16])), c.token)
 	for _, p := range c.processes {
 		p.Args = append(p.Args, "-hcl", config)
@@ -116,7 +126,7 @@ func (c *consulCluster) write(node, seq int) error {
 	return err
 }
 
-// alive returns the number of agents that a node lists as alive.
+// alive returns the number of agents that a node lists as alive. Consul's list includes suspect agents among them.
 func (c *consulCluster) alive(node int) (int, error) {
 	const statusAlive = 1
 	type member struct{ Status int }
@@ -129,7 +139,20 @@ func (c *consulCluster) alive(node int) (int, error) {
 	return len(slices.DeleteFunc(members, func(m member) bool { return m.Status != statusAlive })), err
 }
 
-// onConsul starts three Consul servers, calls do, and stops them.
+// voters returns the number of voters in a server's own Raft configuration.
+func (c *consulCluster) voters(node int) (int, error) {
+	type server struct{ Voter bool }
+	body, err := c.ask(node, http.MethodGet, "/v1/operator/raft/configuration?stale", "")
+	if err != nil {
+		return 0, err
+	}
+
+	var raft struct{ Servers []server }
+	err = json.Unmarshal(body, &raft)
+	return len(slices.DeleteFunc(raft.Servers, func(s server) bool { return !s.Voter })), err
+}
+
+// onConsul starts three Consul servers with their default timing, calls do, and stops them. It fails if one of them has crashed.
 func onConsul(ctx context.Context, binary, dir string, do func(trialTarget) error) (err error) {
 	c, err := newConsul(ctx, binary, dir, stallNodes)
 	if err != nil {
@@ -144,5 +167,7 @@ func onConsul(ctx context.Context, binary, dir string, do func(trialTarget) erro
 			return fmt.Errorf("%w; end of its log:\n%s", err, p.Words())
 		}
 	}
-	return do(trialTarget{processes: c.processes, write: c.write})
+
+	t := trialTarget{processes: c.processes, write: c.write}
+	return errors.Join(do(t), t.checkRunning())
 }

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"math"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -27,66 +26,116 @@ const (
 	calmWindow = 2 * time.Second
 )
 
-// crowd is a large cluster of usher or Consul.
+// The goals are the highest ratios of usher's median to Consul's.
+const (
+	votingGoal    = 1.0
+	formedGoal    = 1.5
+	restartedGoal = 2.0
+	queryGoal     = 0.5
+)
+
+// crowd is a cluster of usher or Consul whose agents start together.
 type crowd struct {
 	trialTarget
-	start func() error
-	alive func(node int) (int, error) // returns how many agents a node lists as alive
+	product string
+	start   func() error
+	alive   func(node int) (int, error) // returns how many agents a node lists as alive or suspect
+	voters  func(node int) (int, error) // returns how many voters a node knows of
 
-	commands [][]string // queries at the last agent, each with its program
+	commands [][]string       // queries at the last agent, each with its program
+	agents   *cluster.Cluster // nil for Consul
 }
 
-// formTimes holds the seconds that each trial took, or infinity if it did not finish within formLimit.
+// formTimes holds the seconds that each trial of one product took, or infinity if it did not finish within formLimit.
 type formTimes struct {
-	formed, restarted []float64
-	cpu               []float64    // of all agents, from their start until the cluster is calm
-	commands          [2][]float64 // the milliseconds of each run of crowd.commands
+	voting, formed, restarted []float64
+	cpu                       []float64    // of all agents, from their start until the cluster is calm
+	commands                  [2][]float64 // the milliseconds of each run of crowd.commands
+	idle                      []idleCost   // of usher's restarted agents in the last trial
 }
 
-// formation measures how fast agents that start together form a cluster, and how fast they recover from a restart of all. The products
-// take turns, because each needs the whole machine.
+// contest holds the results of all products.
+type contest struct{ usher, other, consul formTimes }
+
+// formation measures how fast agents that start together form a cluster, and how fast they recover from a restart of all.
 func (s *scaling) formation(ctx context.Context) (out results, err error) {
 	fact, compare := describeConsul(ctx, s.consul)
 	if s.group > 0 {
 		fact, compare = fmt.Sprintf("in groups of %d, each once the cluster has formed", s.group), false
 	}
 
-	var ours, theirs, other formTimes
-	var idle []idleCost
+	var all contest
+	if s.runs("three") {
+		err = s.takeTurns(ctx, 3, compare, &all, s.threeTrial)
+	}
+	if err == nil && (s.runs("form") || s.runs("restart")) {
+		err = s.takeTurns(ctx, s.together, compare, &all, s.largeTrial)
+	}
+	if err != nil {
+		return out, err
+	}
+
+	out.facts = []string{fact}
+	s.reportTimes(&out, &all)
+	s.reportCalm(&out, &all)
+	return out, nil
+}
+
+// takeTurns runs the trials on new clusters of n agents. The products take turns, because each needs the whole machine.
+func (s *scaling) takeTurns(
+	ctx context.Context, n int, withConsul bool, all *contest, trial func(context.Context, crowd, *formTimes) error,
+) error {
+	into := func(times *formTimes) func(crowd) error {
+		return func(c crowd) error {
+			if err := cmp.Or(trial(ctx, c, times), c.checkRunning()); err != nil {
+				return fmt.Errorf("%d agents of %s: %w", n, c.product, err)
+			}
+			return nil
+		}
+	}
+
 	for i := range s.trials {
-		turns := []func(dir string) error{func(dir string) (err error) {
-			idle, err = s.formUsher(ctx, s.Binary, dir, &ours, i == s.trials-1)
-			return err
-		}}
+		turns := []func(dir string) error{func(dir string) error { return s.onUsherCrowd(ctx, s.Binary, dir, n, into(&all.usher)) }}
 		if s.against != "" {
-			turns = append(turns, func(dir string) error {
-				_, err := s.formUsher(ctx, s.against, dir, &other, false)
-				return err
-			})
+			turns = append(turns, func(dir string) error { return s.onUsherCrowd(ctx, s.against, dir, n, into(&all.other)) })
 		}
 		if i%2 == 1 { // The build that goes first tends to be slower.
 			slices.Reverse(turns)
 		}
-		if compare {
-			turns = append(turns, func(dir string) error { return s.formConsul(ctx, dir, &theirs) })
+		if withConsul {
+			turns = append(turns, func(dir string) error { return s.onConsulCrowd(ctx, dir, n, into(&all.consul)) })
 		}
 
 		for _, turn := range turns {
 			if err := inDirectory(turn); err != nil {
-				return out, err
+				return err
 			}
 		}
 	}
+	return nil
+}
 
-	table := report.Table{Left: 1, Head: []string{fmt.Sprintf("%d agents, seconds until", s.together), "median", "least", "most"}}
+// reportTimes adds the table of seconds, and its goals.
+func (s *scaling) reportTimes(out *results, all *contest) {
+	table := report.Table{Left: 1, Head: []string{"seconds until", "median", "least", "most"}}
 	row := func(name string, ours, theirs, other []float64, limit float64) {
-		table.Rows = append(table.Rows, spread(name+", usher", "%.1f", ours))
-		out.goals = append(out.goals, report.Goal{Name: name + ", slowest", Value: slices.Max(ours), Limit: formLimit.Seconds(), Unit: " s"})
-		if other != nil {
-			table.Rows = append(table.Rows, spread(name+", the other build", "%.1f", other))
+		if ours == nil { // This part has not run.
+			return
 		}
-		if compare {
-			table.Rows = append(table.Rows, spread(name+", Consul", "%.1f", theirs))
+		table.Rows = append(table.Rows, spread(name+", usher", "%.2f", ours))
+		out.goals = append(out.goals, report.Goal{Name: name + ", slowest", Value: slices.Max(ours), Limit: formLimit.Seconds(), Unit: " s"})
+
+		if other != nil {
+			var ratios []float64
+			for i := range ours {
+				ratios = append(ratios, ours[i]/other[i])
+			}
+			table.Rows = append(table.Rows, spread(name+", the other build", "%.2f", other),
+				spread(name+", usher / the other build in each trial", "%.2f", ratios))
+		}
+
+		if theirs != nil {
+			table.Rows = append(table.Rows, spread(name+", Consul", "%.2f", theirs))
 			ratio := report.Goal{Name: name + " / Consul", Value: report.Median(ours) / report.Median(theirs), Limit: limit}
 			if math.IsInf(report.Median(theirs), 1) {
 				ratio.Skipped = "Consul did not finish"
@@ -94,118 +143,192 @@ func (s *scaling) formation(ctx context.Context) (out results, err error) {
 			out.goals = append(out.goals, ratio)
 		}
 	}
-	row("formed", ours.formed, theirs.formed, other.formed, 1.5)
-	row("calm after a restart", ours.restarted, theirs.restarted, other.restarted, 2)
+
+	ours, theirs, other := all.usher, all.consul, all.other
+	row("three agents start, until all vote", ours.voting, theirs.voting, other.voting, votingGoal)
+	row(fmt.Sprintf("%d agents form a cluster", s.together), ours.formed, theirs.formed, other.formed, formedGoal)
+	row("calm after a restart", ours.restarted, theirs.restarted, other.restarted, restartedGoal)
 	if ours.cpu != nil && other.cpu != nil {
 		const name = "formed and calm, CPU time, "
 		table.Rows = append(table.Rows, spread(name+"usher", "%.1f", ours.cpu), spread(name+"the other build", "%.1f", other.cpu))
 	}
+	out.tables = append(out.tables, table)
+}
+
+// reportCalm adds what was measured in calm clusters, if anything: the queries with their goals, and the idle cost.
+func (s *scaling) reportCalm(out *results, all *contest) {
+	ours, theirs := all.usher, all.consul
+	if ours.commands[0] == nil {
+		return
+	}
 
 	queries := report.Table{Left: 1, Head: []string{"milliseconds for", "median", "least", "most"}}
 	for i, name := range []string{"usher members", "usher status --check"} {
-		if ours.commands[i] == nil { // The cluster has not formed.
-			continue
-		}
 		queries.Rows = append(queries.Rows, spread(name, "%.1f", ours.commands[i]))
 		if theirs.commands[0] != nil {
 			ratio := report.Median(ours.commands[i]) / report.Median(theirs.commands[0])
-			out.goals = append(out.goals, report.Goal{Name: name + " / consul members", Value: ratio, Limit: 0.5})
+			out.goals = append(out.goals, report.Goal{Name: name + " / consul members", Value: ratio, Limit: queryGoal})
 		}
 	}
 	if theirs.commands[0] != nil {
 		queries.Rows = append(queries.Rows, spread("consul members", "%.1f", theirs.commands[0]))
 	}
+	out.tables = append(out.tables, queries)
 
-	out.facts, out.tables = []string{fact}, []report.Table{table, queries}
-	if idle != nil {
+	if ours.idle != nil {
 		out.tables = append(out.tables, report.Table{
-			Left: 1, Head: costHead("idle, central / others"), Rows: [][]string{costRow("without engines", idle, s.time.Seconds())},
+			Left: 1, Head: costHead("idle, central / others"), Rows: [][]string{costRow("without engines", ours.idle, s.time.Seconds())},
 		})
 	}
-	return out, nil
 }
 
-// formUsher runs one trial. With thenIdle, it also returns what the restarted agents cost while idle.
-func (s *scaling) formUsher(ctx context.Context, binary, dir string, times *formTimes, thenIdle bool) (idle []idleCost, err error) {
-	c, err := cluster.New(ctx, cluster.Config{Binary: binary, Dir: dir, Nodes: s.together})
+// onUsherCrowd calls do with n agents that have not started yet, and kills them afterwards.
+func (s *scaling) onUsherCrowd(ctx context.Context, binary, dir string, n int, do func(crowd) error) error {
+	c, err := cluster.New(ctx, cluster.Config{Binary: binary, Dir: dir, Nodes: n})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	all := crowd{targetOf(c), func() error { return c.Join(ctx) }, func(node int) (int, error) {
+
+	all := crowd{trialTarget: targetOf(c), product: "the other build", start: func() error { return c.Join(ctx) }}
+	all.alive = func(node int) (int, error) {
+		ctx, cancel := context.WithTimeout(ctx, stallWriteLimit)
+		defer cancel()
+		nodes, err := api.All(ctx, c.Agents[node].Client.Nodes, api.Stale())
+		return len(slices.DeleteFunc(nodes.Items, func(n api.Node) bool { return !n.Status.Running() })), err
+	}
+	all.voters = func(node int) (int, error) {
 		ctx, cancel := context.WithTimeout(ctx, stallWriteLimit)
 		defer cancel()
 		status, err := c.Agents[node].Client.Status(ctx, api.Stale())
-		return status.Counts.NodesAlive, err
-	}, nil}
-	if binary == s.Binary { // The other build may lack these flags.
-		at := "unix:" + c.Agents[s.together-1].Socket
-		all.commands = [][]string{{binary, "--address", at, "members"}, {binary, "--address", at, "status", "--check"}}
+		return status.Servers.Voters, err
 	}
-	defer func() { err = errors.Join(err, killAll(ctx, all.processes), c.Close()) }()
+	if binary == s.Binary { // The other build may lack these flags.
+		at := "unix:" + c.Agents[n-1].Socket
+		all.commands = [][]string{{binary, "--address", at, "members"}, {binary, "--address", at, "status", "--check"}}
+		all.product, all.agents = "usher", c
+	}
+
 	c.Pace = func(started int) error {
 		if s.group == 0 || started%s.group != 0 {
 			return nil
 		}
 		return cluster.Until(ctx, formLimit, "a group has joined", func(ctx context.Context) error { return all.checkFormed(ctx, started) })
 	}
-	finished, err := s.trial(ctx, filepath.Base(binary), all, times)
-	if !finished || !thenIdle {
-		return nil, err
-	}
-	idle, err = s.idleCosts(ctx, c)
-	if err != nil { // The trials' times are still valid.
-		s.Say("SKIPPED: the cost of the idle cluster: %v", err)
-	}
-	return idle, ctx.Err()
+	return errors.Join(do(all), killAll(ctx, all.processes), c.Close())
 }
 
-func (s *scaling) formConsul(ctx context.Context, dir string, times *formTimes) error {
-	c, err := newConsul(ctx, s.consul, dir, s.together)
+// onConsulCrowd is like onUsherCrowd, for Consul.
+func (s *scaling) onConsulCrowd(ctx context.Context, dir string, n int, do func(crowd) error) error {
+	c, err := newConsul(ctx, s.consul, dir, n)
 	if err != nil {
 		return err
 	}
-	if err := c.secure(ctx, s.consul, dir); err != nil {
+	if err := c.configureForProduction(ctx, s.consul, dir); err != nil {
 		return err
 	}
-	members := []string{s.consul, "members", "-http-addr", c.apis[s.together-1], "-token", c.token}
-	all := crowd{trialTarget{c.processes, c.write}, func() error { return startAll(c.processes) }, c.alive, [][]string{members}}
-	_, err = s.trial(ctx, "Consul", all, times)
-	return errors.Join(err, killAll(ctx, c.processes))
+
+	all := crowd{
+		trialTarget: trialTarget{c.processes, c.write}, product: "Consul", start: func() error { return startAll(c.processes) },
+		alive: c.alive, voters: c.voters, commands: [][]string{{s.consul, "members", "-http-addr", c.apis[n-1], "-token", c.token}},
+	}
+	return errors.Join(do(all), killAll(ctx, c.processes))
 }
 
-// trial forms the cluster, waits until it is calm, and then kills and restarts all agents. It adds the results to times.
-func (s *scaling) trial(ctx context.Context, product string, c crowd, times *formTimes) (finished bool, err error) {
-	formed, restarted, began := math.Inf(1), math.Inf(1), time.Now()
-	defer func() {
-		times.formed, times.restarted = append(times.formed, formed), append(times.restarted, restarted)
-	}()
-	await := func(what string, check func(context.Context) error) (seconds float64) {
-		if err := cluster.Until(ctx, formLimit, what, check); err != nil {
-			s.Say("%s: %v", product, errors.Join(err, c.checkRunning()))
-			return math.Inf(1)
-		}
-		s.Say("%s: %s after %.1f s", product, what, time.Since(began).Seconds())
-		return time.Since(began).Seconds()
-	}
+// threeTrial starts the agents and waits until all vote. It adds the result to times.
+func (s *scaling) threeTrial(ctx context.Context, c crowd, times *formTimes) error {
+	began := time.Now()
 	if err := c.start(); err != nil {
-		return false, err
+		return err
 	}
-	formed = await("formed", func(ctx context.Context) error { return c.checkFormed(ctx, len(c.processes)) })
-	if math.IsInf(formed, 1) {
-		return false, ctx.Err()
+
+	took, err := s.await(ctx, c, began, "all vote", c.checkVoting)
+	times.voting = append(times.voting, took)
+	return err
+}
+
+// largeTrial forms the cluster. For the part restart, it then waits until the cluster is calm, and kills and restarts all agents. It adds
+// the results to times.
+func (s *scaling) largeTrial(ctx context.Context, c crowd, times *formTimes) error {
+	began := time.Now()
+	if err := c.start(); err != nil {
+		return err
 	}
-	await("calm", c.checkCalm)
+	formed, err := s.await(ctx, c, began, "formed", func(ctx context.Context) error { return c.checkFormed(ctx, len(c.processes)) })
+	times.formed = append(times.formed, formed)
+	if err != nil || !s.runs("restart") {
+		return err
+	}
+
+	restarted := math.Inf(1)
+	if !math.IsInf(formed, 1) {
+		restarted, err = s.restart(ctx, c, began, times)
+	}
+	times.restarted = append(times.restarted, restarted)
+
+	isLastOfUsher := c.agents != nil && len(times.restarted) == s.trials
+	if err != nil || math.IsInf(restarted, 1) || !isLastOfUsher || !s.runs("idle") {
+		return err
+	}
+	if times.idle, err = s.idleCosts(ctx, c.agents); err != nil { // The trials' times are still valid.
+		s.Say("SKIPPED: the cost of the idle cluster: %v", err)
+	}
+	return ctx.Err()
+}
+
+// restart waits until a cluster that was started at began is calm, and adds its CPU time and queries to times. It then restarts all agents,
+// and returns the seconds until they are calm again.
+func (s *scaling) restart(ctx context.Context, c crowd, began time.Time, times *formTimes) (float64, error) {
+	if _, err := s.await(ctx, c, began, "calm", c.checkCalm); err != nil {
+		return 0, err
+	}
 	cpu, err := cluster.CPUTime(ctx, c.pids()...)
 	times.cpu = append(times.cpu, cpu.Seconds())
-	if err := cmp.Or(err, c.timeCommands(ctx, times), killAll(ctx, c.processes)); err != nil {
-		return false, err
+	if err := cmp.Or(err, c.timeCommands(ctx, times), c.checkRunning(), killAll(ctx, c.processes)); err != nil {
+		return 0, err
 	}
+
 	began = time.Now()
 	if err := startAll(c.processes); err != nil {
-		return false, err
+		return 0, err
 	}
-	restarted = await("restarted and calm", c.checkCalm)
-	return !math.IsInf(restarted, 1), ctx.Err()
+	return s.await(ctx, c, began, "restarted and calm", c.checkCalm)
+}
+
+// await returns the seconds from began until check succeeds, or infinity if it does not within formLimit. It fails as soon as an agent
+// has exited.
+func (s *scaling) await(ctx context.Context, c crowd, began time.Time, what string, check func(context.Context) error) (float64, error) {
+	var exited error
+	late := cluster.Until(ctx, formLimit, what, func(ctx context.Context) error {
+		if exited = c.checkRunning(); exited != nil {
+			return nil
+		}
+		return check(ctx)
+	})
+	seconds := time.Since(began).Seconds()
+
+	if err := cmp.Or(exited, ctx.Err()); err != nil {
+		return 0, err
+	}
+	if late != nil {
+		s.Say("%s: %v", c.product, late)
+		return math.Inf(1), nil
+	}
+	s.Say("%s: %s after %.2f s", c.product, what, seconds)
+	return seconds, nil
+}
+
+// checkVoting returns nil if every agent knows that all are voters, and a write at the last one succeeds.
+func (c crowd) checkVoting(context.Context) error {
+	for node, p := range c.processes {
+		voters, err := c.voters(node)
+		if err != nil {
+			return err
+		}
+		if voters != len(c.processes) {
+			return fmt.Errorf("%s knows of %d voters", p.Name, voters)
+		}
+	}
+	return c.write(len(c.processes)-1, 1)
 }
 
 // timeCommands runs each of the commands 30 times, and adds their times.
@@ -225,7 +348,7 @@ func (c crowd) timeCommands(ctx context.Context, times *formTimes) error {
 	return nil
 }
 
-// checkFormed returns nil if the first and the last of n agents list all as alive, and a write at the last one succeeds.
+// checkFormed returns nil if the first and the last of n agents list all as alive or suspect, and a write at the last one succeeds.
 func (c crowd) checkFormed(ctx context.Context, n int) error {
 	for _, node := range []int{0, n - 1} {
 		alive, err := c.alive(node)
@@ -261,15 +384,6 @@ func (c crowd) checkCalm(ctx context.Context) error {
 		return fmt.Errorf("the agents use %.1f cores", cores)
 	}
 	return c.checkFormed(ctx, len(pids))
-}
-
-func (c crowd) checkRunning() error {
-	for _, p := range c.processes {
-		if !p.Running() {
-			return fmt.Errorf("%s has exited: %s", p.Name, p.Words())
-		}
-	}
-	return nil
 }
 
 func startAll(all []*cluster.Process) error {

@@ -39,11 +39,18 @@ type scaling struct {
 
 	together, group, trials int // see formation
 	consul, against         string
+	parts                   []string // those of scaleParts to run
 }
+
+// scaleParts are the values of --only. The part restart includes form.
+var scaleParts = []string{"idle", "three", "form", "restart"}
+
+func (s *scaling) runs(part string) bool { return slices.Contains(s.parts, part) }
 
 // scale shows how the cost of an idle node grows with its cluster, and how fast a large cluster forms.
 func scale(ctx context.Context, args []string, out, progress io.Writer) (err error) {
 	var s scaling
+	var only string
 	agents, simulated := []int{3, 10, 30}, []int{100}
 	sizes := func(to *[]int) func(string) error {
 		return func(list string) (err error) {
@@ -54,9 +61,10 @@ func scale(ctx context.Context, args []string, out, progress io.Writer) (err err
 		}
 	}
 	if s.Run, err = report.Parse(ctx, "scale", args, out, progress, func(f *flag.FlagSet) {
+		f.StringVar(&only, "only", strings.Join(scaleParts, ","), "the parts to run")
 		f.Func("nodes", "sizes of clusters of real agents, or none (default 3,10,30)", sizes(&agents))
 		f.Func("simulated", "sizes of clusters in fake time, or none (default 100)", sizes(&simulated))
-		f.IntVar(&s.together, "together", 60, "number of agents that start together, or 0 to skip that trial")
+		f.IntVar(&s.together, "together", 60, "number of agents that start together")
 		f.IntVar(&s.group, "group", 0, "start them in groups of this size instead, without Consul")
 		f.IntVar(&s.trials, "trials", 5, "how often they start")
 		f.StringVar(&s.consul, "consul", "consul", "Consul binary to compare with; skipped if it is not installed")
@@ -69,10 +77,17 @@ func scale(ctx context.Context, args []string, out, progress io.Writer) (err err
 	if s.time < time.Second {
 		return fmt.Errorf("%w: --time is at least 1s", report.ErrUsage)
 	}
-	tooFew := s.together != 0 && s.together <= consulServers
-	if tooFew || s.trials < 1 || s.group < 0 {
-		return fmt.Errorf("%w: --together is 0 or above %d, and --trials and --group are positive", report.ErrUsage, consulServers)
+	if s.together <= consulServers || s.trials < 1 || s.group < 0 {
+		return fmt.Errorf("%w: --together is above %d, and --trials and --group are positive", report.ErrUsage, consulServers)
 	}
+	s.parts = strings.Split(only, ",")
+	if slices.ContainsFunc(s.parts, func(part string) bool { return !slices.Contains(scaleParts, part) }) {
+		return fmt.Errorf("%w: --only takes a list of %s", report.ErrUsage, strings.Join(scaleParts, ", "))
+	}
+	if !s.runs("idle") {
+		agents, simulated = nil, nil
+	}
+
 	table := report.Table{Left: 1, Head: costHead("nodes")}
 	for i, n := range slices.Concat(agents, simulated) {
 		name, measure := fmt.Sprint(n), s.ofAgents
@@ -87,7 +102,7 @@ func scale(ctx context.Context, args []string, out, progress io.Writer) (err err
 		table.Rows = append(table.Rows, costRow(name, costs, s.time.Seconds()))
 	}
 	var all results
-	if err == nil && s.together > 0 {
+	if err == nil && only != "idle" {
 		all, err = s.formation(ctx)
 	}
 	if len(table.Rows) > 0 {

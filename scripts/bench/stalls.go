@@ -36,6 +36,16 @@ type trialTarget struct {
 	write     func(node, seq int) error
 }
 
+// checkRunning returns an error if a process has exited.
+func (t trialTarget) checkRunning() error {
+	for _, p := range t.processes {
+		if !p.Running() {
+			return fmt.Errorf("%s has exited: %s", p.Name, p.Words())
+		}
+	}
+	return nil
+}
+
 // stalls measures what still works while all agents keep stalling, as on an overcommitted host.
 func stalls(ctx context.Context, r *report.Run, consul string) (out results, err error) {
 	fact, hasConsul := describeConsul(ctx, consul)

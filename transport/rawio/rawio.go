@@ -115,7 +115,8 @@ func (w *Writer) once(fd uintptr) (int, error) {
 // conn is what NewConn returns for a Socket.
 type conn struct {
 	Socket
-	out *Writer
+	out      *Writer
+	diverted io.ReadWriter // see Divert
 
 	raw     syscall.RawConn
 	yield   YieldBackoff
@@ -145,14 +146,35 @@ func NewConn(nc net.Conn) net.Conn {
 // NetConn returns the wrapped connection, like tls.Conn.NetConn.
 func (c *conn) NetConn() net.Conn { return c.Socket }
 
+// Divertible is a connection from NewConn that wraps a Socket.
+type Divertible interface {
+	// NetConn returns the Socket.
+	NetConn() net.Conn
+	// Divert makes Read and Write call rw instead. It lets an event loop take over the socket below a *tls.Conn, whose connection cannot
+	// be replaced. No other call may be in progress.
+	Divert(rw io.ReadWriter)
+}
+
+// Divert implements Divertible.
+func (c *conn) Divert(rw io.ReadWriter) { *c = conn{Socket: c.Socket, diverted: rw} }
+
 // Write implements net.Conn.
-func (c *conn) Write(p []byte) (int, error) { return c.out.Write(p) }
+func (c *conn) Write(p []byte) (int, error) {
+	if c.diverted != nil {
+		return c.diverted.Write(p)
+	}
+	return c.out.Write(p)
+}
 
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
+	if c.diverted != nil {
+		return c.diverted.Read(p)
+	}
+
 	yields := c.yield.ShouldYield()
 	if yields {
 		runtime.Gosched()

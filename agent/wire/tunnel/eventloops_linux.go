@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"crypto/tls"
 	"io"
 	"net"
 	"runtime"
@@ -29,10 +30,10 @@ type eventLoops struct {
 	running sync.WaitGroup
 }
 
-// addTunnel hands a tunnel to a loop. It returns false if the connections are not plain TCP or a system call fails.
+// addTunnel hands a tunnel to a loop. It returns false if a connection has no socket of its own, or a system call fails.
 func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
-	client, _ := rawio.AsSocket(plain(cfg.Client))
-	server, _ := rawio.AsSocket(cfg.Server)
+	user := plain(cfg.Client)
+	client, server := ownSocket(user), ownSocket(cfg.Server)
 	if client == nil || server == nil {
 		return false
 	}
@@ -52,7 +53,7 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 	_ = client.Close() // The loop uses the duplicates from now on.
 	_ = server.Close()
 	p := &polledTunnel{t: t, loop: lp, timeout: cfg.Patience}
-	if _, bare := rawio.AsSocket(cfg.Client); !bare { // the wrapper is closed when the tunnel ends; see Group.Start
+	if cfg.Client != user { // the wrapper is closed when the tunnel ends; see Group.Start
 		p.wrapper = cfg.Client
 	}
 	if s, ok := cfg.Client.(interface{ Detach() io.Closer }); ok {
@@ -60,6 +61,8 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 	}
 	p.ends[atClient] = end{p: p, fd: int32(a), from: &t.up}
 	p.ends[atServer] = end{p: p, fd: int32(b), from: &t.down}
+	p.ends[atClient].takeTLS(user)
+	p.ends[atServer].takeTLS(cfg.Server)
 	t.up.out, t.down.out = &p.ends[atServer], &p.ends[atClient]
 
 	t.mu.Lock()
@@ -68,6 +71,21 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 
 	lp.arrive(arrival{p, [2][]byte{cfg.ClientBuffered, cfg.ServerBuffered}})
 	return true
+}
+
+// ownSocket returns the socket that nc is, or that nc reads and writes through nothing but TLS. It returns nil for other connections,
+// such as those of the cluster port, which must be able to close them at any time.
+func ownSocket(nc net.Conn) rawio.Socket {
+	if secure, ok := nc.(*tls.Conn); ok {
+		below, ok := secure.NetConn().(rawio.Divertible)
+		if !ok {
+			return nil
+		}
+		nc = below.NetConn()
+	}
+
+	socket, _ := rawio.AsSocket(nc)
+	return socket
 }
 
 // loop returns the loop for the next tunnel in round-robin order, or nil if none is available.

@@ -26,7 +26,7 @@ func TestPolledTunnelDisconnectsStalledReader(t *testing.T) {
 		t.Run(stalled, func(t *testing.T) {
 			// Only polled tunnels measure this timeout with the fake clock. The other kinds use socket deadlines, which follow the real
 			// one.
-			onKinds(t, []string{"polled"}, Config{Patience: timeout}, func(f *socketTunnel) {
+			onKinds(t, []string{"polled", "TLS"}, Config{Patience: timeout}, func(f *socketTunnel) {
 				src, masked := f.engine, false
 				if stalled == "engine" {
 					src, masked = f.browser, true
@@ -57,8 +57,7 @@ func TestEngineResetWhileClientLagsEndsTunnelWithError(t *testing.T) {
 	onSockets(t, Config{}, func(f *socketTunnel) {
 		_ = f.engine.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
 		_, _ = f.engine.Write(frame(false, 0x82, make([]byte, 8<<20)))
-		_ = f.engine.(*net.TCPConn).SetLinger(0)
-		f.engine.Close()
+		reset(f.engine)
 		_, _ = io.Copy(io.Discard, f.browser) // The reset takes effect after the data that arrived before it.
 		f.ended()
 		if f.err == nil {
@@ -164,14 +163,91 @@ func TestReusedEventLoopSlotsNeverMixTunnels(t *testing.T) {
 	}
 }
 
-// A TLS connection must not be mistaken for its underlying socket.
-func TestTLSConnectionsAreNotPolled(t *testing.T) {
+// A wrapper must not be mistaken for its socket. That includes TLS, unless the event loop can divert its reads and writes.
+func TestOnlyConnectionsWithTheirOwnSocketArePolled(t *testing.T) {
 	a, _ := sockets(t)
-	group := Open(nil)
-	defer group.Close()
-	for _, nc := range []net.Conn{tls.Client(a, new(tls.Config)), wrapped{a}} {
-		if group.loops.addTunnel(group, newTunnel(&Config{}, time.Now), &Config{Client: nc, Server: a}) {
-			t.Errorf("%T would be polled, want goroutines", nc)
+	divertible := tls.Client(rawio.NewConn(a), new(tls.Config))
+	for name, tc := range map[string]struct {
+		nc       net.Conn
+		isPolled bool
+	}{
+		"a socket":             {a, true},
+		"TLS that is diverted": {divertible, true},
+		"other TLS":            {tls.Client(a, new(tls.Config)), false},
+		"a wrapper":            {wrapped{a}, false},
+		"a wrapper around TLS": {wrapped{divertible}, false},
+		"TLS around no socket": {tls.Client(rawio.NewConn(wrapped{a}), new(tls.Config)), false},
+	} {
+		if got := ownSocket(tc.nc) != nil; got != tc.isPolled {
+			t.Errorf("%s: polled = %t, want %t", name, got, tc.isPolled)
+		}
+	}
+}
+
+// The socket is silent, because TLS has read the frame together with the request.
+func TestPolledTunnelForwardsWhatTLSHasAlreadyRead(t *testing.T) {
+	f := &socketTunnel{T: t, group: Open(nil)}
+	defer f.group.Close()
+
+	var cfg Config
+	f.browser, cfg.Client = sockets(t)
+	cfg.Server, f.engine = sockets(t)
+	f.browser, cfg.Client = secured(t, f.browser, cfg.Client)
+	_ = f.engine.SetDeadline(time.Now().Add(patience))
+
+	f.send(f.browser, append([]byte("request"), clientText...))
+	f.expect(cfg.Client, []byte("request"))
+	f.group.Start(cfg, nil)
+	f.expect(f.engine, clientText)
+}
+
+func TestPolledTunnelWaitsForTheRestOfATLSRecord(t *testing.T) {
+	f := &socketTunnel{T: t, group: Open(nil)}
+	defer f.group.Close()
+
+	var cfg Config
+	socket, own := sockets(t)
+	cfg.Server, f.engine = sockets(t)
+	f.browser, cfg.Client = secured(t, byteByByte{socket}, own)
+	_ = f.engine.SetDeadline(time.Now().Add(patience))
+
+	f.group.Start(cfg, nil)
+	message := frame(true, 0x82, make([]byte, 20<<10))
+	f.send(f.browser, message)
+	f.expect(f.engine, message)
+}
+
+// byteByByte sends each byte in its own packet.
+type byteByByte struct{ net.Conn }
+
+func (c byteByByte) Write(p []byte) (int, error) {
+	for i := range p {
+		if _, err := c.Conn.Write(p[i : i+1]); err != nil {
+			return i, err
+		}
+	}
+	return len(p), nil
+}
+
+func TestPolledTunnelStopsReadingAPeerWhoseOwnOutputPilesUp(t *testing.T) {
+	lp, err := newLoop(Open(nil))
+	testkit.OK(t, err)
+	defer lp.ep.Close()
+	defer unix.Close(lp.wakeFD)
+
+	p := &polledTunnel{loop: lp}
+	for i := range p.ends {
+		nc, _ := sockets(t)
+		fd, err := duplicate(nc.(rawio.Socket))
+		testkit.OK(t, err)
+		t.Cleanup(func() { unix.Close(fd) })
+		p.ends[i] = end{p: p, fd: int32(fd), hung: true}
+	}
+
+	for queued, want := range map[int]uint32{maxQueued: unix.EPOLLIN | unix.EPOLLOUT, maxQueued + 1: unix.EPOLLOUT} {
+		p.ends[atClient].out = make([]byte, queued)
+		if p.interest(); p.ends[atClient].mask != want {
+			t.Errorf("with %d bytes queued, the events are %#x, want %#x", queued, p.ends[atClient].mask, want)
 		}
 	}
 }

@@ -1,9 +1,11 @@
 package tunnel
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"time"
 
@@ -18,6 +20,10 @@ const (
 	atClient = 0
 	atServer = 1
 )
+
+// maxQueued is more output than one read of the other end can leave. Only TLS's replies to a peer that keeps asking for new keys, and
+// reads nothing, can exceed it.
+const maxQueued = 4 * loopBuffer
 
 // polledTunnel is a tunnel that an event loop serves. The loop's goroutine owns all fields except nudged.
 type polledTunnel struct {
@@ -41,16 +47,34 @@ func (p *polledTunnel) Watch() transport.Acks {
 	return transport.WatchDescriptor(int(p.ends[atServer].fd))
 }
 
-// end is one connection of a polled tunnel. It is the source of one lane and the destination of the other.
+// end is one connection of a polled tunnel. It is the source of one lane and the destination of the other. Its Read and Write use the
+// socket, below any TLS.
 type end struct {
-	p     *polledTunnel
-	fd    int32
-	mask  uint32 // events registered with epoll
-	hung  bool   // the descriptor was removed from epoll after a hangup; a change of mask adds it again
-	from  *lane
-	last  error  // the error that ended reading
-	out   []byte // unwritten output; the other end is not read until this is empty
-	since int64  // when out last made progress, in Unix nanoseconds
+	p       *polledTunnel
+	fd      int32
+	mask    uint32 // events registered with epoll
+	hung    bool   // the descriptor was removed from epoll after a hangup; a change of mask adds it again
+	mayRead bool   // the socket has not been read for the current event yet
+	secure  *tls.Conn
+	from    *lane
+	last    error  // the error that ended reading
+	out     []byte // unwritten output; the other end is not read until this is empty
+	since   int64  // when out last made progress, in Unix nanoseconds
+}
+
+// takeTLS makes a TLS connection read and write through e. It does nothing with a plain socket.
+func (e *end) takeTLS(nc net.Conn) {
+	if e.secure, _ = nc.(*tls.Conn); e.secure != nil {
+		e.secure.NetConn().(rawio.Divertible).Divert(e)
+	}
+}
+
+// stream returns the end's data without TLS.
+func (e *end) stream() io.ReadWriter {
+	if e.secure != nil {
+		return e.secure
+	}
+	return e
 }
 
 // other returns the tunnel's opposite end.
@@ -85,6 +109,7 @@ func (a *arrival) settle() {
 		if len(first) > 0 && !p.gone {
 			p.ends[i].pass(first)
 		}
+		p.ends[i].drain() // TLS may hold records that it has already read, and epoll reports nothing for those.
 	}
 	p.step()
 }
@@ -98,7 +123,8 @@ func (p *polledTunnel) serve(e *end, events uint32) {
 	case p.gone:
 		return
 	case e.mask&unix.EPOLLIN != 0:
-		e.read()
+		e.mayRead = true
+		e.drain()
 	case events&(unix.EPOLLERR|unix.EPOLLHUP) != 0:
 		e.dead()
 	}
@@ -107,18 +133,39 @@ func (p *polledTunnel) serve(e *end, events uint32) {
 	}
 }
 
-// read reads once and forwards the data.
-func (e *end) read() {
-	n, err := rawio.Read(uintptr(e.fd), e.p.loop.buf)
-	switch {
-	case errors.Is(err, unix.EAGAIN):
-	case err != nil:
-		e.ended(os.NewSyscallError("read", err))
-	case n == 0:
-		e.ended(io.EOF)
-	default:
-		e.pass(e.p.loop.buf[:n])
+// drain forwards all that the end's stream returns without waiting.
+func (e *end) drain() {
+	for !e.p.gone && e.last == nil {
+		n, err := e.stream().Read(e.p.loop.buf)
+		if n > 0 {
+			e.pass(e.p.loop.buf[:n])
+		}
+
+		switch {
+		case rawio.WouldBlock(err):
+			return
+		case err != nil:
+			e.ended(err)
+		}
 	}
+}
+
+// Read reads the socket once for each event, so that a fast sender can neither keep the loop nor outrun the other end. Otherwise it
+// returns EAGAIN, which package tls takes for temporary.
+func (e *end) Read(b []byte) (int, error) {
+	if !e.mayRead {
+		return 0, unix.EAGAIN
+	}
+	e.mayRead = false
+
+	n, err := rawio.Read(uintptr(e.fd), b)
+	switch {
+	case err == nil && n == 0:
+		return 0, io.EOF
+	case err == nil, rawio.WouldBlock(err):
+		return n, err
+	}
+	return 0, os.NewSyscallError("read", err)
 }
 
 // pass forwards data from this end through its lane.
@@ -163,16 +210,35 @@ func (e *end) failed(err error) {
 
 // put implements sink for the lane whose destination is e.
 func (e *end) put(b []byte) error {
+	_, err := e.stream().Write(b)
+	return err
+}
+
+// Write queues what the socket does not take at once. It never reports that it would block, because TLS could not continue after that.
+func (e *end) Write(b []byte) (int, error) {
 	if len(e.out) > 0 { // Earlier output is still waiting, so queue b behind it to keep the order.
 		e.out = append(e.out, b...)
-		return nil
+		return len(b), nil
 	}
+
 	n, err := write(e.fd, b)
-	if err == nil && n < len(b) {
+	if err != nil {
+		return 0, err
+	}
+	if n < len(b) {
 		e.out = append([]byte(nil), b[n:]...)
 		e.since = e.p.loop.group.now().UnixNano()
 	}
-	return err
+	return len(b), nil
+}
+
+// closeWrite tells the end's peer that no more data follows. If that fails, the peer has gone.
+func (e *end) closeWrite() {
+	if e.secure != nil {
+		_ = e.secure.CloseWrite()
+		return
+	}
+	_ = unix.Shutdown(int(e.fd), unix.SHUT_WR)
 }
 
 // write writes as much as possible without blocking.
@@ -221,7 +287,7 @@ func (p *polledTunnel) laneEnded(l *lane, err error) {
 	if l == &p.t.down {
 		to = &p.ends[atClient]
 	}
-	_ = unix.Shutdown(int(to.fd), unix.SHUT_WR) // If this fails, the peer has gone.
+	to.closeWrite()
 	p.step()
 }
 
@@ -262,7 +328,9 @@ func (p *polledTunnel) interest() {
 	for i := range p.ends {
 		e := &p.ends[i]
 		var want uint32
-		if e.last == nil && len(e.other().out) == 0 { // stop reading while the destination is behind
+		isDestinationBehind := len(e.other().out) > 0
+		isFlooding := len(e.out) > maxQueued
+		if e.last == nil && !isDestinationBehind && !isFlooding {
 			want = unix.EPOLLIN
 		}
 		if len(e.out) > 0 {
@@ -291,8 +359,13 @@ func (p *polledTunnel) finish(err error) {
 
 	p.loop.vacate(p.slot)
 	for i := range p.ends {
-		_ = unix.Close(int(p.ends[i].fd)) // There is no one to report an error to.
+		e := &p.ends[i]
+		if e.secure != nil { // Without TLS's own close, the peer would report that data is missing.
+			e.closeWrite()
+		}
+		_ = unix.Close(int(e.fd)) // There is no one to report an error to.
 	}
+
 	wrapper, t, group := p.wrapper, p.t, p.loop.group
 	go func() { // The calls below may block, so they must not run in the event loop's goroutine.
 		if wrapper != nil {

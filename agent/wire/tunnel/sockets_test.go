@@ -2,6 +2,7 @@ package tunnel
 
 import (
 	"bytes"
+	"crypto/tls"
 	"errors"
 	"io"
 	"math/rand/v2"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/transport/rawio"
 )
 
 // wrapped is a connection that exposes its socket only through NetConn.
@@ -54,6 +56,26 @@ func sockets(tb testing.TB) (dialed, accepted net.Conn) {
 	return dialed, accepted
 }
 
+// secured returns both ends of a connection after a TLS handshake. The tunnel's end is wrapped as the door does it.
+func secured(t *testing.T, peer, own net.Conn) (_, _ net.Conn) {
+	t.Helper()
+	cert, roots := testkit.Certificate(t, time.Now().Add(time.Hour), "door.test")
+	client := tls.Client(peer, &tls.Config{RootCAs: roots, ServerName: "door.test"})
+	server := tls.Server(rawio.NewConn(own), &tls.Config{Certificates: []tls.Certificate{cert}})
+
+	served := make(chan error, 1)
+	go func() { served <- server.HandshakeContext(t.Context()) }()
+	testkit.OK(t, errors.Join(client.HandshakeContext(t.Context()), <-served))
+	return client, server
+}
+
+// reset ends a connection with a TCP reset.
+func reset(nc net.Conn) {
+	socket := tcpBelow(nc).(*net.TCPConn)
+	_ = socket.SetLinger(0)
+	socket.Close()
+}
+
 // clock moves only when the test advances it, so a busy machine cannot make a timeout expire.
 type clock struct{ unixNano atomic.Int64 }
 
@@ -74,9 +96,10 @@ type socketTunnel struct {
 	wrappers        atomic.Int32 // number of closed wrappers
 }
 
-// onSockets runs fn once with a tunnel in an event loop ("polled"), and once with a tunnel that has its own goroutines ("pumped").
+// onSockets runs fn with a tunnel in an event loop ("polled"), with one whose ends both use TLS, and with one that has its own
+// goroutines ("pumped").
 func onSockets(t *testing.T, cfg Config, fn func(f *socketTunnel)) {
-	onKinds(t, []string{"polled", "pumped"}, cfg, fn)
+	onKinds(t, []string{"polled", "TLS", "pumped"}, cfg, fn)
 }
 
 func onKinds(t *testing.T, kinds []string, cfg Config, fn func(f *socketTunnel)) {
@@ -93,7 +116,11 @@ func onKinds(t *testing.T, kinds []string, cfg Config, fn func(f *socketTunnel))
 				_ = nc.(*net.TCPConn).SetReadBuffer(128 << 10)
 				_ = nc.(*net.TCPConn).SetWriteBuffer(128 << 10)
 			}
-			if kind == "polled" {
+			if kind == "TLS" {
+				f.browser, cfg.Client = secured(t, f.browser, cfg.Client)
+				f.engine, cfg.Server = secured(t, f.engine, cfg.Server)
+			}
+			if kind != "pumped" {
 				cfg.Client = countingWrapper{cfg.Client, &f.wrappers}
 			} else {
 				cfg.Client = wrapped{cfg.Client}
@@ -108,7 +135,7 @@ func onKinds(t *testing.T, kinds []string, cfg Config, fn func(f *socketTunnel))
 			f.engine.Close()
 			f.group.Close()
 			<-f.done
-			if kind == "polled" && canPoll && f.wrappers.Load() != 1 {
+			if kind != "pumped" && canPoll && f.wrappers.Load() != 1 {
 				t.Errorf("the connection's wrapper was closed %d times, want once", f.wrappers.Load())
 			}
 		})
@@ -209,13 +236,12 @@ func TestSlowReadersGetAllFramesUnchanged(t *testing.T) {
 			}
 			full := make(chan struct{}) // closed when the buffers are full
 			work.Go(func() {
-				_ = from.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
-				n, err := from.Write(all)
-				close(full)
-				if err == nil {
-					f.Error("writing to an end that does not read succeeded, want backpressure")
+				n := len(all) * 3 / 4
+				stalled := time.AfterFunc(200*time.Millisecond, func() { close(full) }) // TLS could not go on after a deadline.
+				if _, err := from.Write(all[:n]); stalled.Stop() {
+					f.Errorf("writing to an end that does not read returned %v at once, want backpressure", err)
+					close(full)
 				}
-				_ = from.SetWriteDeadline(time.Now().Add(patience))
 				for b := all[n:]; len(b) > 0; {
 					n := min(len(b), 1+r.IntN(200_000))
 					if _, err := from.Write(b[:n]); err != nil {
@@ -306,14 +332,14 @@ func TestTunnelReportsWhyItsSocketsEnded(t *testing.T) {
 		{"the engine goes", func(f *socketTunnel) { f.engine.Close(); f.expectEnd(f.browser, nil); f.browser.Close() }, ""},
 		{"the client goes", func(f *socketTunnel) { f.browser.Close(); f.expectEnd(f.engine, nil); f.engine.Close() }, ""},
 		{"the client goes half-way", func(f *socketTunnel) {
-			_ = f.browser.(*net.TCPConn).CloseWrite()
+			halfClose(f.browser)
 			f.expectEnd(f.engine, nil)
 			f.send(f.engine, serverText)
 			f.engine.Close()
 			f.expectEnd(f.browser, serverText)
 		}, ""},
-		{"the client is reset", func(f *socketTunnel) { _ = f.browser.(*net.TCPConn).SetLinger(0); f.browser.Close() }, "read from client"},
-		{"the engine is reset", func(f *socketTunnel) { _ = f.engine.(*net.TCPConn).SetLinger(0); f.engine.Close() }, "read from engine"},
+		{"the client is reset", func(f *socketTunnel) { reset(f.browser) }, "read from client"},
+		{"the engine is reset", func(f *socketTunnel) { reset(f.engine) }, "read from engine"},
 		{"within a frame", func(f *socketTunnel) { f.send(f.engine, serverText[:4]); f.engine.Close() }, "unexpected EOF"},
 		{"no frame", func(f *socketTunnel) { f.send(f.engine, []byte("HTTP/1.1 200 OK\r\n\r\n")) }, "framing broken"},
 		{"gone before it is written to", func(f *socketTunnel) {

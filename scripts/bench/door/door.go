@@ -7,8 +7,8 @@
 // its children. The proxy under test has core 0 to itself, and the load and the backend share core 1:
 //
 //	load (core 1) --> proxy under test (core 0) --> backend (core 1)
-//	  |                     ^
-//	  '-- reads the proxy's CPU clock before and after each turn
+//	  ^                     ^
+//	  '------ driver -------'  reads the proxy's CPU clock before and after each turn
 //
 // A shared machine's speed can vary by a quarter from one second to the next. So all proxies run at the same time, take short turns
 // in alternating order, and are compared round by round. Any unexpected response aborts the run.
@@ -208,9 +208,6 @@ func (d *driver) work(ctx context.Context, w work, proxies []proxy, targets []ta
 		turns = max(2, int(d.time/tasks[0].Turn))
 	}
 	samples, err := inTurns(ctx, tasks, turns)
-	if err == nil && slices.ContainsFunc(samples, func(s sample) bool { return s.Requests <= 0 }) {
-		err = errors.New("a proxy completed no requests")
-	}
 	if err != nil {
 		for i, p := range proxies {
 			err = fmt.Errorf("%w\nend of the log of %s:\n%s", err, p.name, targets[i].words())
@@ -220,7 +217,10 @@ func (d *driver) work(ctx context.Context, w work, proxies []proxy, targets []ta
 	for i, p := range proxies {
 		s := samples[i]
 		d.Say("  %-18s %-9s %9.2f %s each, %s a second, load's core %.2f, others on the proxy's %.2f",
-			w.name, p.name, w.figure(s), w.unit(), s.throughput(), s.LoadCore, s.others())
+			w.name, p.name, w.figure(s), w.unit(), s.throughput(), s.LoadCore, max(0, s.Others))
+		if err := w.check(s); err != nil {
+			return fmt.Errorf("%s: %w", p.name, err)
+		}
 		d.results.add(p.name, w.name, s)
 	}
 	return nil

@@ -31,14 +31,12 @@ type mark struct {
 
 // takeMark reads the CPU times of the proxy's processes and of both cores.
 func takeMark(pids []int, done float64) (mark, error) {
-	m := mark{done: done}
-	for _, pid := range pids {
-		cpu, err := processorTime(pid)
-		if err != nil {
-			return m, fmt.Errorf("read the processor time of the proxy: %w", err)
-		}
-		m.cpu += cpu
+	cpu, err := totalTime(pids)
+	if err != nil {
+		return mark{}, err
 	}
+
+	m := mark{done: done, cpu: cpu}
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return m, fmt.Errorf("read the times of the cores: %w", err)
@@ -52,10 +50,39 @@ func takeMark(pids []int, done float64) (mark, error) {
 
 // between returns the difference between two marks.
 func between(from, to mark) sample {
-	return sample{
-		Requests: to.done - from.done, Window: to.at.Sub(from.at), CPU: to.cpu - from.cpu,
-		LoadCore: to.load.taken(from.load), ProxyCore: to.proxy.taken(from.proxy),
+	s := sample{Requests: to.done - from.done, Window: to.at.Sub(from.at), CPU: to.cpu - from.cpu, LoadCore: to.load.taken(from.load)}
+	s.Others = to.proxy.taken(from.proxy) - s.CPU.Seconds()/s.Window.Seconds()
+	return s
+}
+
+// awaitRest waits until a proxy has finished its work, and returns its CPU time.
+func awaitRest(pids []int) (time.Duration, error) {
+	const (
+		window = 10 * time.Millisecond // The clock of a running process advances only at the kernel's ticks.
+		limit  = 20 * time.Second
+	)
+
+	before := -window
+	for range limit / window {
+		cpu, err := totalTime(pids)
+		if err != nil || cpu-before < window/20 {
+			return cpu, err
+		}
+		before = cpu
+		time.Sleep(window)
 	}
+	return 0, fmt.Errorf("the proxy is still busy %s after its load has stopped", limit)
+}
+
+func totalTime(pids []int) (sum time.Duration, err error) {
+	for _, pid := range pids {
+		cpu, err := processorTime(pid)
+		if err != nil {
+			return 0, fmt.Errorf("read the processor time of the proxy, which may have crashed: %w", err)
+		}
+		sum += cpu
+	}
+	return sum, nil
 }
 
 // processorTime reads a process's CPU clock, using the ID that clock_getcpuclockid(3) would return. /proc is too coarse: its

@@ -111,7 +111,7 @@ func (d *driver) openUsher(ctx context.Context, p proxy, s proxySetup, dir strin
 	if p.name == aloneName {
 		cfg.Nodes = 1
 	}
-	if s.Own == memorySetup && s.TLS {
+	if s.Own == memorySetup {
 		// By default the heap swings between one and two times what is in use, which drowns what the sockets add.
 		cfg.Env = []string{"GOGC=5"}
 	}

@@ -3,6 +3,7 @@
 package door
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -17,12 +18,12 @@ const busy = 0.9
 
 // sample is the result of one measurement. The load generator sends it to the driver as JSON.
 type sample struct {
-	Requests  float64       // requests completed, or WebSockets opened
-	Window    time.Duration // duration of the measurement
-	CPU       time.Duration // of all processes of the proxy
-	LoadCore  float64       // utilization of the load's core, by all processes
-	ProxyCore float64       // utilization of the proxy's core, by all processes
-	Bytes     float64       // growth of the proxy's memory
+	Requests float64       // requests completed, or WebSockets opened
+	Window   time.Duration // duration of the measurement
+	CPU      time.Duration // of all processes of the proxy
+	LoadCore float64       // utilization of the load's core, by all processes
+	Others   float64       // utilization of the proxy's core by other processes; ticks are coarse, so it can be below zero
+	Bytes    float64       // growth of the proxy's memory
 }
 
 // with combines two samples into one.
@@ -33,16 +34,24 @@ func (s sample) with(o sample) sample {
 	}
 	return sample{
 		Requests: s.Requests + o.Requests, Window: s.Window + o.Window, CPU: s.CPU + o.CPU, Bytes: s.Bytes + o.Bytes,
-		LoadCore: s.LoadCore*(1-share) + o.LoadCore*share, ProxyCore: s.ProxyCore*(1-share) + o.ProxyCore*share,
+		LoadCore: s.LoadCore*(1-share) + o.LoadCore*share, Others: s.Others*(1-share) + o.Others*share,
 	}
 }
 
-// others returns the fraction of the proxy's core that other processes used.
-func (s sample) others() float64 {
-	if s.Window == 0 { // a sample that measures memory has no duration, and so no CPU share
-		return 0
+// maxOthers is the share of the proxy's core that other processes may use. Beyond it, they evict the proxy's caches.
+const maxOthers = 0.2
+
+// check returns an error if s cannot be a right result of the workload.
+func (w work) check(s sample) error {
+	switch {
+	case s.Requests <= 0:
+		return errors.New("no request was completed")
+	case w.figure(s) <= 0:
+		return fmt.Errorf("%.0f %s each cannot be right", w.figure(s), w.unit())
+	case s.Others > maxOthers:
+		return fmt.Errorf("other processes used %.0f %% of its core: measure on an idle machine", 100*s.Others)
 	}
-	return max(0, s.ProxyCore-s.CPU.Seconds()/s.Window.Seconds())
+	return nil
 }
 
 // throughput formats the request rate. It is marked as a lower bound if the load's core was saturated.
@@ -91,7 +100,7 @@ func (r results) figures(proxy string, w work) []float64 {
 func (r results) disturbed() (most float64) {
 	for _, all := range r {
 		for _, s := range all {
-			most = max(most, s.others())
+			most = max(most, s.Others)
 		}
 	}
 	return most

@@ -43,3 +43,22 @@ func TestDoorGoalIsSkippedIfItsProxyWasNotMeasured(t *testing.T) {
 		t.Error("Judge() = nil, want ErrMissed")
 	}
 }
+
+func TestImpossibleOrDisturbedSampleFailsTheMeasurement(t *testing.T) {
+	for name, tc := range map[string]struct {
+		kind    kind
+		sample  sample
+		isValid bool
+	}{
+		"requests":          {requests, sample{Requests: 9, CPU: time.Second, Others: 0.05}, true},
+		"no requests":       {requests, sample{CPU: time.Second}, false},
+		"no CPU time":       {requests, sample{Requests: 9}, false},
+		"a shared core":     {requests, sample{Requests: 9, CPU: time.Second, Others: 0.6}, false},
+		"memory":            {idle, sample{Requests: 9, Bytes: 9000}, true},
+		"memory that falls": {idle, sample{Requests: 9, Bytes: -3016}, false},
+	} {
+		if err := (work{kind: tc.kind}).check(tc.sample); (err == nil) != tc.isValid {
+			t.Errorf("%s: check = %v, want valid = %t", name, err, tc.isValid)
+		}
+	}
+}

@@ -21,10 +21,12 @@ import (
 //
 //	driver                     load
 //	starts it                  connects and warms up
-//	suspends it           <--  a sample, empty unless memory is measured
-//	resumes it, one byte  -->  ramps up, and measures for one turn
-//	suspends it           <--  a sample
+//	suspends it           <--  the requests so far, or the sample if memory is measured
+//	resumes it, one byte  -->  generates load for one turn
+//	suspends it           <--  the requests so far
 //	closes its input      -->  exits
+//
+// A proxy goes on with the requests in flight after its load is suspended. The driver waits for that, and counts it in the same turn.
 
 // Durations of a turn. Large bodies need longer turns, because they must refill the socket buffers each time.
 const (
@@ -32,45 +34,28 @@ const (
 	longTurn  = 500 * time.Millisecond
 )
 
-// inTurns warms the proxy up, and then generates load for one turn whenever the driver asks, and prints each turn's sample. work loads
-// the proxy for a duration, and progress returns the number of requests so far.
+// inTurns warms the proxy up, and then generates load for one turn whenever the driver asks. work loads the proxy for a duration, and
+// progress returns the number of requests so far.
 func (t *task) inTurns(work func(time.Duration) error, progress func() float64) error {
 	for progress() < float64(3*t.Connections) { // wait until the sessions and the connections to the engine are open
 		if err := work(shortTurn); err != nil {
 			return err
 		}
 	}
-	if err := work(t.WarmUp); err != nil {
-		return err
-	}
-	pids := withChildren(t.PIDs)
-	markAfter := func(d time.Duration) (mark, error) {
+
+	for d := t.WarmUp; ; d = t.Turn {
 		if err := work(d); err != nil {
-			return mark{}, err
-		}
-		return takeMark(pids, progress())
-	}
-	for s := (sample{}); ; {
-		if err := json.NewEncoder(t.out).Encode(s); err != nil {
 			return err
 		}
-		if _, err := t.in.Read(make([]byte, 1)); err != nil {
-			break
-		}
-		from, err := markAfter(t.Turn / 4)
-		if err != nil {
+		if err := json.NewEncoder(t.out).Encode(sample{Requests: progress()}); err != nil {
 			return err
 		}
-		to, err := markAfter(t.Turn)
-		if err != nil {
+		if _, err := t.in.Read(make([]byte, 1)); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
 			return err
 		}
-		s = between(from, to)
 	}
-	if now := withChildren(t.PIDs); !slices.Equal(pids, now) {
-		return fmt.Errorf("the proxy's processes were %v and are %v now: their processor time is not known", pids, now)
-	}
-	return nil
 }
 
 // load is the driver's handle for a load generator.
@@ -79,6 +64,8 @@ type load struct {
 	in      io.WriteCloser
 	samples *json.Decoder
 	words   bytes.Buffer
+	pids    []int  // of the proxy
+	latest  sample // as the load generator has reported it
 	sum     sample // total over all turns
 }
 
@@ -105,29 +92,54 @@ func startLoad(ctx context.Context, t task) (*load, error) {
 	if err := pinned(loadCore, l.cmd.Start); err != nil {
 		return nil, fmt.Errorf("start the load: %w", err)
 	}
-	if err := l.takeSample(); err != nil {
+
+	err = l.suspend()
+	if err == nil {
+		l.pids = withChildren(t.PIDs)
+		_, err = awaitRest(l.pids)
+	}
+	if err != nil {
 		return nil, errors.Join(err, l.end())
+	}
+	if t.Kind == idle {
+		l.sum = l.latest
 	}
 	return l, nil
 }
 
 // turn resumes the load generator for one turn.
 func (l *load) turn() error {
+	from, err := takeMark(l.pids, l.latest.Requests)
+	if err != nil {
+		return err
+	}
+
 	if err := l.cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		return fmt.Errorf("wake the load: %w", err)
 	}
 	if _, err := l.in.Write([]byte{'\n'}); err != nil {
 		return fmt.Errorf("begin a turn: %w", err)
 	}
-	return l.takeSample()
+	if err := l.suspend(); err != nil {
+		return err
+	}
+
+	to, err := takeMark(l.pids, l.latest.Requests)
+	if err != nil {
+		return err
+	}
+	cpu, err := awaitRest(l.pids)
+	s := between(from, to)
+	s.CPU = cpu - from.cpu
+	l.sum = l.sum.with(s)
+	return err
 }
 
-func (l *load) takeSample() error {
-	var s sample
-	if err := l.samples.Decode(&s); err != nil {
+// suspend waits for the load generator's report, and then stops its process.
+func (l *load) suspend() error {
+	if err := l.samples.Decode(&l.latest); err != nil {
 		return fmt.Errorf("read the load generator's sample: %w", err)
 	}
-	l.sum = l.sum.with(s)
 	return l.cmd.Process.Signal(syscall.SIGSTOP)
 }
 
@@ -168,6 +180,12 @@ func inTurns(ctx context.Context, tasks []task, turns int) (sums []sample, err e
 			}
 		}
 		slices.Reverse(order)
+	}
+
+	for i, l := range loads {
+		if now := withChildren(tasks[i].PIDs); !slices.Equal(l.pids, now) {
+			return nil, fmt.Errorf("a proxy's processes were %v and are %v now, so one has crashed", l.pids, now)
+		}
 	}
 	return nil, nil // the deferred function collects the sums
 }

@@ -43,15 +43,20 @@ type fastPath struct {
 
 	sentAt  time.Time // when the request was sent to a local engine
 	attempt attempt   // what that engine has done with it
-	out     []byte    // write buffer
-	head    int       // length of the request's header section in out
+	sent    []byte    // the request as it is written to the engine or owner
+	head    int       // length of the header section in sent
+	out     []byte    // write buffer of the response; nil until that begins
 	caching []byte    // the engine's Cache-Control value, if the response must be private
 	result  result
 	cause   error            // why the response was truncated
 	failure *session.Failure // for the slow path; nil when no engine can have seen the request
 }
 
-var fastPaths = sync.Pool{New: func() any { return &fastPath{out: make([]byte, 0, gatherSize+gatherSlack)} }}
+var fastPaths = sync.Pool{New: func() any { return &fastPath{sent: make([]byte, 0, 1<<10)} }}
+
+// gatherBuffers has the values of fastPath.out. A request that waits for its engine holds none, so even thousands of them share a few
+// buffers, which stay in the processor's cache.
+var gatherBuffers = sync.Pool{New: func() any { return new([gatherSize + gatherSlack]byte) }}
 
 func (d *Door) newFastPath(c *serve.Conn, r *request) *fastPath {
 	x := fastPaths.Get().(*fastPath)
@@ -60,10 +65,10 @@ func (d *Door) newFastPath(c *serve.Conn, r *request) *fastPath {
 }
 
 func (x *fastPath) free() {
-	if cap(x.out) > maxScratch {
+	if cap(x.sent) > maxScratch {
 		return
 	}
-	*x = fastPath{out: x.out[:0]}
+	*x = fastPath{sent: x.sent[:0]}
 	fastPaths.Put(x)
 }
 
@@ -255,7 +260,7 @@ func (x *fastPath) logBroken() {
 func (x *fastPath) fallBack(f *session.Failure) bool {
 	// The body has already been read from the connection, so the slow path needs a copy.
 	if x.r.ContentLength > 0 {
-		x.c.GiveBody(bytes.Clone(x.out[x.head:]))
+		x.c.GiveBody(bytes.Clone(x.sent[x.head:]))
 	}
 	x.failure = f
 	return false

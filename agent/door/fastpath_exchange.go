@@ -27,8 +27,8 @@ const gatherSlack = 9 << 10
 
 // forward sends the request to the engine or owner and copies the response back. It returns false if the slow path must take over.
 func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
-	x.out = head(x, x.out[:0])
-	x.head = len(x.out)
+	x.sent = head(x, x.sent[:0])
+	x.head = len(x.sent)
 	if !x.takeBody() {
 		return true
 	}
@@ -63,7 +63,7 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 // exchange is the part of forward that uses the connection w. limit is the time for the response to begin, in ticks.
 func (x *fastPath) exchange(w *upstream.BorrowedConn, limit int64) bool {
 	resp, n, err := x.awaitHead(w, limit)
-	if n < len(x.out) {
+	if n < len(x.sent) {
 		x.c.Detach(0)
 		// The request counts as sent only if its whole header section was written, because an engine cannot act on less.
 		return x.failed(w, err, n >= x.head)
@@ -106,7 +106,7 @@ func (x *fastPath) recordOutcome(out circuit.Outcome, who circuit.Source) {
 
 var errCutShort = errors.New("the client has disconnected")
 
-// takeBody appends a small request body to x.out. If the body does not arrive, it ends the request and returns false.
+// takeBody appends a small request body to x.sent. If the body does not arrive, it ends the request and returns false.
 func (x *fastPath) takeBody() bool {
 	if x.r.ContentLength <= 0 {
 		return true
@@ -115,7 +115,7 @@ func (x *fastPath) takeBody() bool {
 	for {
 		x.c.Work(serve.Ticks(x.r.bodyIdle()))
 		p, err := r.ReadBody()
-		x.out = append(x.out, p...)
+		x.sent = append(x.sent, p...)
 		switch {
 		case err == nil && !r.BodyDone():
 			continue
@@ -134,7 +134,7 @@ func (x *fastPath) takeBody() bool {
 	}
 }
 
-// awaitHead sends the request in x.out and reads the response's header section, each within limit ticks. The time is measured as work
+// awaitHead sends the request in x.sent and reads the response's header section, each within limit ticks. The time is measured as work
 // of the engine if that is local.
 func (x *fastPath) awaitHead(w *upstream.BorrowedConn, limit int64) (resp *http1.Response, written int, err error) {
 	x.sentAt = x.r.began
@@ -145,7 +145,7 @@ func (x *fastPath) awaitHead(w *upstream.BorrowedConn, limit int64) (resp *http1
 		}
 		x.engine.Work.Begin(x.sentAt.UnixNano())
 	}
-	if written, err = w.Send(x.out); err == nil {
+	if written, err = w.Send(x.sent); err == nil {
 		if len(w.Reader().Buffered()) == 0 { // Otherwise Send has already waited for the response, and must not extend the limit.
 			x.c.Await(limit)
 		}
@@ -173,7 +173,7 @@ func (x *fastPath) readHead(w *upstream.BorrowedConn) (*http1.Response, error) {
 		case x.r.Minor == 0: // HTTP/1.0 has no 1xx responses
 			continue
 		}
-		b := x.appendResponseHead(x.out[len(x.out):], resp) // keep the request in x.out for a retry
+		b := x.appendResponseHead(x.sent[len(x.sent):], resp) // keep the request in x.sent for a retry
 		if err := x.write(http1.AppendEnd(b)); err != nil {
 			return nil, err
 		}
@@ -268,8 +268,12 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 			}
 		}
 	}
+
+	buffer := gatherBuffers.Get().(*[gatherSize + gatherSlack]byte)
+	defer gatherBuffers.Put(buffer)
+
 	form := x.form(framing)
-	b := x.appendResponseHead(x.out[:0], resp)
+	b := x.appendResponseHead(buffer[:0], resp)
 	x.out = x.appendFraming(b, resp, form)
 	err := x.copy(w, form)
 	if !x.c.Detach(serve.Ticks(x.r.bodyIdle())) && err == nil {

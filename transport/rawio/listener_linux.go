@@ -24,6 +24,7 @@ type listener struct {
 
 	mu      sync.Mutex            // held by Accept; guards the fields below
 	attempt func(fd uintptr) bool // bound once to avoid allocations
+	isFirst bool                  // the next attempt is the first of this Accept, so no event has announced a connection
 	fd      int
 	from    sockaddr
 	err     error
@@ -57,6 +58,7 @@ func NewListener(l net.Listener) (net.Listener, error) {
 func (l *listener) Accept() (net.Conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.isFirst = true
 	err := l.raw.Read(l.attempt)
 	switch {
 	case err != nil && l.closed.Load():
@@ -70,6 +72,12 @@ func (l *listener) Accept() (net.Conn, error) {
 }
 
 func (l *listener) try(fd uintptr) (done bool) {
+	// The kernel creates a socket before it looks at the queue, so an accept that finds nothing costs several times as much as a poll.
+	isFirst := l.isFirst
+	if l.isFirst = false; isFirst && isQuiet(fd) {
+		return false
+	}
+
 	for {
 		l.fd, l.err = accept(fd, &l.from)
 		switch {
@@ -108,6 +116,16 @@ func (s *sockaddr) tcpAddr() net.TCPAddr {
 		a.Zone = strconv.FormatUint(uint64(zone), 10)
 	}
 	return a
+}
+
+// isQuiet reports whether a descriptor has nothing to read, and no error.
+func isQuiet(fd uintptr) bool {
+	var (
+		watched = unix.PollFd{Fd: int32(fd), Events: unix.POLLIN} //nolint:gosec // descriptors have 32 bits
+		noWait  unix.Timespec
+	)
+	n, _, e := syscall.RawSyscall6(unix.SYS_PPOLL, uintptr(unsafe.Pointer(&watched)), 1, uintptr(unsafe.Pointer(&noWait)), 0, 0, 0) //nolint:gosec // as unix.Ppoll has it
+	return e == 0 && n == 0
 }
 
 // accept takes a connection from a listener that does not block.

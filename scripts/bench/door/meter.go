@@ -125,7 +125,8 @@ func withChildren(pids []int) []int {
 	return out
 }
 
-// resident returns the total resident memory of pids and their descendants, in bytes.
+// resident returns the total private memory of pids and their descendants, in bytes. Pages of files do not count, because the kernel
+// drops those of a program's unused code at any time.
 func resident(pids []int) (int64, error) {
 	var sum int64
 	for _, pid := range withChildren(pids) {
@@ -194,11 +195,11 @@ func (t coreTime) taken(since coreTime) float64 {
 	return float64(t.busy-since.busy) / float64(t.all-since.all)
 }
 
-// parseRSS reads the resident memory in /proc/PID/smaps_rollup, in bytes.
+// parseRSS reads the resident memory that no file backs in /proc/PID/smaps_rollup, in bytes.
 func parseRSS(text []byte) (int64, error) {
 	for line := range strings.Lines(string(text)) {
 		fields := strings.Fields(line)
-		if len(fields) == 3 && fields[0] == "Rss:" && fields[2] == "kB" {
+		if len(fields) == 3 && fields[0] == "Anonymous:" && fields[2] == "kB" {
 			n, err := strconv.ParseInt(fields[1], 10, 64)
 			return n * 1024, err
 		}

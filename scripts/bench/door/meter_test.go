@@ -66,12 +66,12 @@ func TestCoreUtilizationIsMeasuredBetweenReadings(t *testing.T) {
 }
 
 func TestResidentMemoryIsParsedFromKilobytes(t *testing.T) {
-	const text = "55e2fc7a2000-7ffcc2a77000 ---p 00000000 00:00 0                          [rollup]\nRss:                1672 kB\nPss:                 503 kB\n"
+	const text = "55e2fc7a2000-7ffcc2a77000 ---p 00000000 00:00 0                          [rollup]\nRss:                5030 kB\nAnonymous:           1672 kB\n"
 	got, err := parseRSS([]byte(text))
 	if err != nil || got != 1672*1024 {
 		t.Errorf("parseRSS(1672 kB) = %d, %v, want %d", got, err, 1672*1024)
 	}
-	for name, text := range map[string]string{"absent": "Pss: 503 kB\n", "no number": "Rss: x kB\n", "another unit": "Rss: 1 MB\n"} {
+	for name, text := range map[string]string{"absent": "Rss: 503 kB\n", "no number": "Anonymous: x kB\n", "another unit": "Anonymous: 1 MB\n"} {
 		if got, err := parseRSS([]byte(text)); err == nil {
 			t.Errorf("%s: parseRSS(%q) = %d, want an error", name, text, got)
 		}

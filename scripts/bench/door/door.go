@@ -67,7 +67,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	var chosen, against string
 	programs := map[string]*string{}
 	d.Run, err = report.Parse(ctx, "door", args, out, progress, func(f *flag.FlagSet) {
-		f.StringVar(&against, "against", "", "compare only with this usher binary")
+		f.StringVar(&against, "against", "", "compare with this usher binary too")
 		f.BoolVar(&d.signedIn, "signed-in", false, "compare users who are signed in, and have grants, with others")
 		f.BoolVar(&d.identity, "identity", false, "with --signed-in: engines are also told who the user is, in a header")
 		f.StringVar(&chosen, "work", "", "comma-separated workloads (default: all)")
@@ -99,14 +99,14 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		d.proxies = append(d.proxies, proxy{name: oldName, binary: against})
 	case d.signedIn:
 		d.proxies = []proxy{{name: signedName, binary: d.Binary}, {name: usherName, binary: d.Binary}}
-	default:
-		for _, name := range peerNames {
-			if binary := *programs[name]; binary != "" {
-				d.proxies = append(d.proxies, proxy{name: name, binary: binary})
-			}
+	}
+	d.paired = len(d.proxies) == 2
+	for _, name := range peerNames {
+		if binary := *programs[name]; binary != "" && !d.signedIn {
+			d.proxies, d.paired = append(d.proxies, proxy{name: name, binary: binary}), false
 		}
 	}
-	d.paired = against != "" || d.signedIn
+
 	if d.dir, err = os.MkdirTemp("", "usher-door-"); err != nil {
 		return fmt.Errorf("make a directory: %w", err)
 	}
@@ -167,7 +167,7 @@ func (d *driver) proxiesFor(w work) []proxy {
 		return slices.DeleteFunc(slices.Clone(d.proxies), func(p proxy) bool { return !p.ours() && p.name != nginxName })
 	}
 	if w.ours && !d.paired {
-		chained := slices.DeleteFunc(slices.Clone(d.proxies), func(p proxy) bool { return p.name != haproxyName })
+		chained := slices.DeleteFunc(slices.Clone(d.proxies), func(p proxy) bool { return p.name != haproxyName && p.name != oldName })
 		return append([]proxy{{name: usherName, binary: d.Binary}, {name: aloneName, binary: d.Binary}}, chained...)
 	}
 	return slices.Clone(d.proxies)

@@ -149,8 +149,8 @@ var wanted = []struct {
 	work           string
 	haproxy, nginx float64
 }{
-	{getName, 1.05, 0.95}, {"post-1m", 1, 1}, {"get-64k", 0.65, 0.85}, {"get-10m", 0.75, 0.6}, {"websocket", 1, 0.9},
-	{"idle-websocket", 0.3, 0.07}, {"idle-websocket-tls", 1.5, 0.7}, {"new-connection", 1.05, 1},
+	{getName, 1.05, 1}, {"post-1m", 1, 1}, {"get-64k", 0.65, 0.85}, {"get-10m", 0.75, 0.6}, {"websocket", 1, 0.9},
+	{"idle-websocket", 0.3, 0.07}, {"idle-websocket-tls", 0.8, 0.7}, {"new-connection", 1.05, 1.05},
 	{"tls-handshake", 0.8, 0.95}, {"tls-keep-alive", 0.9, 0.95}, {"http2", 0.95, 1.15},
 }
 
@@ -180,6 +180,7 @@ func (d *driver) goals() []report.Goal {
 		case "file-1k", "file-10m":
 			add(w.name+" against nginx", 2, ours, d.results.figures(nginxName, w))
 		case manyName:
+			add(w.name+" against nginx", 1.15, ours, d.results.figures(nginxName, w))
 			add(w.name+" against "+fewName, 1.2, ours, d.results.figures(usherName, work{name: fewName}))
 		}
 	}

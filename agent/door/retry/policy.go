@@ -16,6 +16,11 @@ const (
 	maxAttempts = 4  // failed visits in one search
 	maxFollows  = 32 // moves, by operators or of a document's home, that do not count as attempts
 
+	// The tries to reach an owner that is not lost.
+	triesOfOwner     = 2
+	triesOfLiveOwner = 3 // it has sent data since the failure, so it was only slow, or has restarted
+	triesOfHeldOwner = 4 // its sessions are waiting for it, and it may yet return
+
 	// HomeWait is how long a request waits for a home that is being claimed or moved.
 	HomeWait = 20 * time.Second
 	// silenceDecided is more than the probes need to declare a silent engine dead, apart from session.hold.
@@ -37,7 +42,7 @@ func Next(r Record, f Facts) (Record, Step) {
 	return r, *step
 }
 
-// next asks the remedies in turn. One that cannot help returns nil, and may leave a more exact failure in f for the others.
+// next asks the remedies in turn. One that cannot help returns no step, and the failure as exactly as it now knows it.
 func (r *Record) next(f *Facts) *Step {
 	if f.Route == "" {
 		return r.awaitAnyEngine(f)
@@ -47,17 +52,18 @@ func (r *Record) next(f *Facts) *Step {
 		return r.spareOtherEngines(f)
 	}
 
-	if step := r.reachOwner(f); step != nil {
+	var step *Step
+	if step, f.Failure = r.reachOwner(*f); step != nil {
 		return step
 	}
 	r.owner = ownerTries{}
 
-	if step := r.awaitHome(f); step != nil {
+	if step, f.Failure = r.awaitHome(*f); step != nil {
 		return step
 	}
 	r.homeSince = time.Time{}
 
-	if step := r.stayOnEngine(f); step != nil {
+	if step, f.Failure = r.stayOnEngine(*f); step != nil {
 		return step
 	}
 	r.Visit = Visit{}
@@ -100,78 +106,84 @@ func (r *Record) spareOtherEngines(f *Facts) *Step {
 }
 
 // reachOwner repeats a request whose owner is unreachable, but not lost. A silent owner holds each try until it returns or the hold ends.
-func (r *Record) reachOwner(f *Facts) *Step {
+func (r *Record) reachOwner(f Facts) (*Step, session.Failure) {
 	if f.IsLocal {
-		return nil
+		return nil, f.Failure
 	}
 
 	// An agent that is stopping or starting may refuse requests but pass checks, so the request's own wait ends the hold too.
 	r.owner.since = cmp.Or(r.owner.since, f.Began)
 	failedAt := cmp.Or(r.owner.failedAt, f.Now)
 	mayRestart := f.Refusal == session.RefusedGone && failedAt.Sub(r.owner.since) < f.RestartHold
+	failure := f.Failure
 	if mayRestart {
-		f.Refusal = session.RefusedUnreachable
+		failure.Refusal = session.RefusedUnreachable
 	}
-	if f.Refusal != session.RefusedUnreachable || f.Settled {
-		return nil
+	if failure.Refusal != session.RefusedUnreachable || f.Settled {
+		return nil, failure
 	}
 
 	// One failed connection proves little, so find out first whether the owner is reachable, and through which agent.
 	if r.owner.failedAt.IsZero() {
 		r.owner.failedAt = f.Now
-		return &Step{Do: CheckOwner}
+		return &Step{Do: CheckOwner}, failure
 	}
 	r.owner.failedAt = time.Time{}
 
 	switch {
 	case f.IsLost:
-		f.Refusal = session.RefusedGone
-		return nil
+		failure.Refusal = session.RefusedGone
+		return nil, failure
 	case !f.mayResend():
-		return nil
+		return nil, failure
 	case mayRestart: // The hold limits these tries.
-		return &Step{Do: Resend, Pause: RestartPause}
+		return &Step{Do: Resend, Pause: RestartPause}, failure
 	}
 
-	// An owner that has sent data since the failure was only slow, or has restarted. One that holds its sessions may yet return.
-	r.owner.failed++
-	hasSentData := !f.Heard.Before(failedAt)
-	if r.owner.failed < 2 || hasSentData && r.owner.failed < 3 || f.IsHeld && r.owner.failed < 4 {
-		return &Step{Do: Resend}
+	limit := triesOfOwner
+	switch hasSentData := !f.Heard.Before(failedAt); {
+	case f.IsHeld:
+		limit = triesOfHeldOwner
+	case hasSentData:
+		limit = triesOfLiveOwner
 	}
-	return nil
+
+	r.owner.failed++
+	if r.owner.failed < limit {
+		return &Step{Do: Resend}, failure
+	}
+	return nil, failure
 }
 
 // awaitHome repeats a request while this door and the owner disagree about the document's home. Either may have the older state.
-func (r *Record) awaitHome(f *Facts) *Step {
+func (r *Record) awaitHome(f Facts) (*Step, session.Failure) {
 	if !f.IsDisputed || !f.mayResend() {
-		return nil
+		return nil, f.Failure
 	}
 
 	r.homeSince = cmp.Or(r.homeSince, f.Now)
 	if f.Now.Sub(r.homeSince) < HomeWait {
-		return &Step{Do: Resend, Pause: homePause}
+		return &Step{Do: Resend, Pause: homePause}, f.Failure
 	}
 
-	f.Failure = session.Failure{Route: f.Route, Final: page.HomeUnavailable}
-	return nil
+	return nil, session.Failure{Route: f.Route, Final: page.HomeUnavailable}
 }
 
 // stayOnEngine keeps a request on its engine for as long as another route or a wait may help.
-func (r *Record) stayOnEngine(f *Facts) *Step {
+func (r *Record) stayOnEngine(f Facts) (*Step, session.Failure) {
 	r.SeenHung = r.SeenHung || f.Refusal == session.RefusedHung
 
 	// The engine may have acted on the request, or part of its body is gone.
 	if !f.mayResend() {
-		return nil
+		return nil, f.Failure
 	}
 
 	// The last route gets one attempt. If that route fails too, the earlier failure is the reason for the move.
 	if r.last != nil {
-		if mayBeRoutesFault(f, r.last) {
-			f.Failure = r.earlier
+		if mayBeRoutesFault(f.Failure, r.last) {
+			return nil, r.earlier
 		}
-		return nil
+		return nil, f.Failure
 	}
 
 	// An upload can be sent to another node only once. That node may not have noticed yet that the engine is down, and would use up the
@@ -179,7 +191,7 @@ func (r *Record) stayOnEngine(f *Facts) *Step {
 	isOwnUpload := f.IsUpload && f.IsLocal
 	holdsUpload := isOwnUpload && (f.Silent || f.Refusal == session.RefusedDead)
 	if holdsUpload && f.IsOpening {
-		return nil
+		return nil, f.Failure
 	}
 
 	// Only an open session has work to wait for: on an engine that is silent but not dead yet, or that may be restarting.
@@ -193,22 +205,23 @@ func (r *Record) stayOnEngine(f *Facts) *Step {
 	spare := cmp.Or(f.Spare, r.Spare)
 	waitsFirst := holdsUpload && mayWait
 	hasLeftRoutes := isWaiting && !isOwnUpload
-	if !waitsFirst && !hasLeftRoutes && mayBeRoutesFault(f, spare) {
+	if !waitsFirst && !hasLeftRoutes && mayBeRoutesFault(f.Failure, spare) {
 		r.waitUntil = time.Time{}
-		return &Step{Do: TakeRoute, Route: spare.Engine}
+		return &Step{Do: TakeRoute, Route: spare.Engine}, f.Failure
 	}
 
 	if mayWait {
 		r.waitUntil = cmp.Or(r.waitUntil, f.endOfWait())
 		r.anyUntil = f.Now // It does not wait again as a new user.
-		return &Step{Do: Resend, Pause: enginePause}
+		return &Step{Do: Resend, Pause: enginePause}, f.Failure
 	}
 
 	// A node without a connection cannot tell a full queue from a lost machine, so one that has a connection overrules it.
 	staysDead := f.Refusal == session.RefusedDead && !mayRestart
 	if staysDead && !f.IsOpening && f.IsBusyElsewhere {
-		f.Refusal = session.RefusedBusy
-		return nil
+		busy := f.Failure
+		busy.Refusal = session.RefusedBusy
+		return nil, busy
 	}
 
 	// The session is about to move, but the fault may be an outage of this node's network. After such an outage, the engine and the other
@@ -217,11 +230,11 @@ func (r *Record) stayOnEngine(f *Facts) *Step {
 	wouldMove := !f.IsOpening && (staysDead || isFailing)
 	if wouldMove && f.Last != nil {
 		r.last, r.earlier = f.Last, f.Failure
-		return &Step{Do: TakeRoute, Route: f.Last.Engine}
+		return &Step{Do: TakeRoute, Route: f.Last.Engine}, f.Failure
 	}
 
 	// Neither time nor another route can help.
-	return nil
+	return nil, f.Failure
 }
 
 // endOfWait limits a wait for the engine that begins now. It needs a limit of its own, because an engine that keeps crashing is never dead
@@ -234,7 +247,7 @@ func (f *Facts) endOfWait() time.Time {
 }
 
 // mayBeRoutesFault reports whether a failure may be that of the route, so that next could succeed. next may be nil.
-func mayBeRoutesFault(f *Facts, next *routes.Route) bool {
+func mayBeRoutesFault(f session.Failure, next *routes.Route) bool {
 	if next == nil {
 		return false
 	}

@@ -15,9 +15,6 @@ import (
 	"github.com/ushercluster/usher/agent/door/retry"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/gzipped"
-	"github.com/ushercluster/usher/agent/wire/h2"
-	"github.com/ushercluster/usher/agent/wire/http1"
-	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -46,38 +43,6 @@ type exchange struct {
 	history *session.History // set while this node adopts the session from another route
 	sentAt  time.Time        // when the current attempt began
 	waiting int64            // the memory that the request counts in Door.heldBytes between its attempts
-}
-
-// handleUser serves a user's request. It runs in the connection's goroutine.
-func (d *Door) handleUser(c *serve.Conn, q *http1.Request) {
-	d.active.enter()
-	defer d.active.leave()
-	if c.Net().(*clientConn).parent != nil { // an HTTP/2 request
-		d.handleStream(c, q)
-		return
-	}
-	d.serveRequest(c, q)
-}
-
-func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
-	if d.cfg.Starting != nil && d.life.starting.Err() == nil && hasCredential(q) {
-		d.awaitState()
-	}
-
-	r := d.readUser(c.Net().(*clientConn), q)
-	defer r.free()
-	if stream, ok := r.conn.Conn.(*h2.Conn); ok {
-		stream.Admit(r.keepAlive(), r.bodyIdle())
-	} else if d.retired(r.conn) {
-		c.EndAfter()
-	} else {
-		c.Rest(r.keepAlive())
-	}
-	if r.target == toConsole && r.refused == nil {
-		c.Handle(q, d.serveConsole(r))
-	} else if done, f := d.tryFastPath(c, r); !done {
-		c.Handle(q, d.serveUser(r, f))
-	}
 }
 
 // serveUser returns the slow-path handler for a user's request. fastFailure is the fast path's failure, or nil if the fast path was not

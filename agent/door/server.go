@@ -73,6 +73,41 @@ func (d *Door) makeServers() {
 	d.servers.trunks = trunk.NewServer(d.log)
 }
 
+// handleUser serves a user's request. It runs in the connection's goroutine.
+func (d *Door) handleUser(c *serve.Conn, q *http1.Request) {
+	d.active.enter()
+	defer d.active.leave()
+	if c.Net().(*clientConn).parent != nil { // an HTTP/2 request
+		d.handleStream(c, q)
+		return
+	}
+	d.serveRequest(c, q)
+}
+
+// serveRequest is the entry point for every request of a user. It reads the request once, and then tries the fast path. The slow path
+// serves whatever that cannot.
+func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
+	if d.cfg.Starting != nil && d.life.starting.Err() == nil && hasCredential(q) {
+		d.awaitState()
+	}
+
+	r := d.readUser(c.Net().(*clientConn), q)
+	defer r.free()
+	if stream, ok := r.conn.Conn.(*h2.Conn); ok {
+		stream.Admit(r.keepAlive(), r.bodyIdle())
+	} else if d.retired(r.conn) {
+		c.EndAfter()
+	} else {
+		c.Rest(r.keepAlive())
+	}
+
+	if r.target == toConsole && r.refused == nil {
+		c.Handle(q, d.serveConsole(r))
+	} else if done, f := d.tryFastPath(c, r); !done {
+		c.Handle(q, d.serveUser(r, f))
+	}
+}
+
 // farewell returns what a stopping agent writes to the idle connections of other doors before it closes them. Without it, a
 // door could not know whether an engine has seen a POST that crossed the close, and would have to fail the request.
 // It names the agent, so that a door can tell a relay's farewell from an owner's farewell that the relay passes on.

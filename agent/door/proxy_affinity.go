@@ -61,7 +61,7 @@ func (x *exchange) formerEngine(ctx context.Context, p previous, tried []peer.En
 			return f, pr
 		}
 		if found == nil && x.lacksRoute(p.at.Name()) { // The trace may be on the other side of a partition.
-			return balancer.Former{Engine: x.dir.Routes.Owner(p.at.Name()), Unproven: true}, nil
+			return balancer.Former{Engine: x.dir.Routes.Owner(p.at.Name()), IsUnconfirmed: true}, nil
 		}
 	}
 	if p.user {
@@ -79,7 +79,7 @@ func (x *exchange) engineOfUser(ctx context.Context, tried []peer.EngineID) bala
 	s.Name, s.Hold = affinity.OfUser(x.set.Application.Name, x.cookies.scoped(x.document), x.user), nil
 	found, _ := x.d.balancer.Find(ctx, s) // placement reports the only possible problem, that the door is not ready
 	f := balancer.FormerOf(found)
-	f.Yields = true
+	f.UnlessOverloaded = true
 	return f
 }
 

@@ -41,7 +41,7 @@ func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (balancer.Bi
 	}
 	// A program that keeps no cookies must finish its NTLM handshake with the server that has sent the challenge.
 	if e := x.req.conn.lastPinnedEngine(); e != "" {
-		return x.openAt(ctx, balancer.Former{Engine: e, Unproven: true}, tried)
+		return x.openAt(ctx, balancer.Former{Engine: e, IsUnconfirmed: true}, tried)
 	}
 
 	former, pr := x.formerEngine(ctx, x.cookies.previous(), tried)

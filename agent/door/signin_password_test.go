@@ -92,7 +92,7 @@ func (f *fakeAccounts) user(name string, p *person) (*account.User, error) {
 
 func (f *fakeAccounts) isDown() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.down }
 
-func (f *fakeAccounts) Again(ctx context.Context, subject string) (*account.User, error) {
+func (f *fakeAccounts) UserBySubject(ctx context.Context, subject string) (*account.User, error) {
 	f.mu.Lock()
 	f.looked++
 	f.mu.Unlock()

@@ -32,7 +32,7 @@ type processDriver struct {
 func (d *processDriver) Load(ctx context.Context) (*Report, error) {
 	e := d.engine
 	e.mu.Lock()
-	addr, connected, cores := e.localAddr, !e.state.accepted.IsZero(), e.load.settings.Cores
+	addr, connected, cores := e.localAddr, !e.state.acceptedAt.IsZero(), e.load.settings.Cores
 	e.mu.Unlock()
 	name := e.cfg.Process
 	if name == "" && e.driverName() == DriverQlikView {

@@ -29,22 +29,28 @@ const (
 
 // healthState is the state machine of an engine's health. It is immutable: next returns the following state.
 type healthState struct {
-	health   peer.Health
-	since    time.Time // when health last changed
-	busy     bool      // the last probe timed out; the engine may otherwise be fine
-	blocked  bool      // it has been busy since its last good probe, or may have been before the first
-	silent   time.Time // since when the machine has shown no sign of life; zero if it has accepted or refused the last connection
-	ignores  bool      // the last probe's connection timed out, as it also would if the engine's queue were full
-	watched  time.Time // when a connection was last found open during the silence
-	failing  time.Time // since when every probe has got a wrong response or a closed connection; zero if the last has not
-	died     time.Time // when a healthy or busy engine last began to refuse connections
-	accepted time.Time // when the engine last accepted a connection
-	answered time.Time // when a probe last ended in time, whether it was good or bad
-	err      string    // why the last probe or dial failed; empty after a good probe
-	probed   bool      // at least one probe has finished
-	refusals int       // consecutive refused connections
-	fails    int       // bad probes in a row
-	passes   int       // good probes in a row
+	health peer.Health
+	since  time.Time // when health last changed
+	diedAt time.Time // when a healthy or busy engine last began to refuse connections
+
+	// The probes.
+	probed       bool      // at least one has finished
+	err          string    // why the last probe or dial failed; empty after a good probe
+	fails        int       // bad ones in a row
+	passes       int       // good ones in a row
+	answeredAt   time.Time // when one last ended in time, whether it was good or bad
+	failingSince time.Time // since when each has got a wrong response or a closed connection; zero if the last has not
+	busy         bool      // the last one timed out; the engine may otherwise be fine
+	// mayBeBlocked means that a long computation could explain why the engine does not respond. It is set once the engine has been busy,
+	// and before the first probe. A good probe clears it.
+	mayBeBlocked bool
+
+	// The connections.
+	refusals     int       // refused ones in a row
+	acceptedAt   time.Time // when the engine last accepted one
+	dialTimedOut bool      // the last probe's was neither accepted nor refused: the machine is gone, or the engine's queue is full
+	silentSince  time.Time // since when the machine has shown no sign of life; zero if it has accepted or refused the last one
+	lastOpenAt   time.Time // when an earlier one was last found open during that silence
 }
 
 // refusalsUntilDead is how many refused connections in a row make an engine dead. A
@@ -66,26 +72,26 @@ const NotProbed = "not probed yet"
 
 // newHealthState is the state before the first probe: the engine gets no sessions yet.
 func newHealthState(now time.Time) healthState {
-	return healthState{health: peer.Unhealthy, since: now, err: NotProbed, blocked: true}
+	return healthState{health: peer.Unhealthy, since: now, err: NotProbed, mayBeBlocked: true}
 }
 
 // next returns the state after an observation. The package comment has the state diagram.
 func (m healthState) next(saw evidence, err string, now time.Time, t Timing) healthState {
-	m.ignores = saw == sawSilence
+	m.dialTimedOut = saw == sawSilence
 	if saw == sawSilence || saw == sawNoRoute {
-		m.silent = cmp.Or(m.silent, now)
+		m.silentSince = cmp.Or(m.silentSince, now)
 	} else {
-		m.silent = time.Time{}
+		m.silentSince = time.Time{}
 	}
 
 	if saw == sawGoodProbe || saw == sawBadProbe {
-		m.answered = now
+		m.answeredAt = now
 	}
 
 	if saw == sawBadProbe {
-		m.failing = cmp.Or(m.failing, now)
+		m.failingSince = cmp.Or(m.failingSince, now)
 	} else if saw != sawConnection {
-		m.failing = time.Time{}
+		m.failingSince = time.Time{}
 	}
 	switch saw {
 	case sawRefusal:
@@ -93,19 +99,19 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 		m.refusals = min(m.refusals+1, refusalsUntilDead)
 		if m.refusals == refusalsUntilDead {
 			// While a server stops gracefully, probes time out in its queue.
-			wasOnlyBusy := m.health == peer.Unhealthy && m.blocked && m.probed
+			wasOnlyBusy := m.health == peer.Unhealthy && m.mayBeBlocked && m.probed
 			if m.health == peer.Healthy || wasOnlyBusy {
-				m.died = now
+				m.diedAt = now
 			}
 			m = m.withHealth(peer.Dead, now)
 		}
 	case sawConnection:
-		m.refusals, m.accepted = 0, now
+		m.refusals, m.acceptedAt = 0, now
 		if m.health == peer.Dead {
 			m = m.withHealth(peer.Unhealthy, now)
 		}
 	case sawGoodProbe:
-		m.fails, m.refusals, m.err, m.busy, m.blocked = 0, 0, "", false, false
+		m.fails, m.refusals, m.err, m.busy, m.mayBeBlocked = 0, 0, "", false, false
 		m.passes = min(m.passes+1, t.PassThreshold)
 		// One good probe is enough if it is the first, so that an agent that has just started can take users at once.
 		if m.passes >= t.PassThreshold || !m.probed {
@@ -123,43 +129,46 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 
 		// An engine that computes for minutes also falls silent, once its queue of connections is full. It stays busy until withContact
 		// doubts that, so that other nodes, which may have no connection to it, leave its users there.
-		m.busy = saw == sawLateProbe || m.busy && m.ignores
-		m.blocked = m.blocked || m.busy
+		m.busy = saw == sawLateProbe || m.busy && m.dialTimedOut
+		m.mayBeBlocked = m.mayBeBlocked || m.busy
 
-		isUnwatched := now.Sub(m.silent) >= blockedUntilDead && now.Sub(m.watched) >= blockedUntilDead
-		if m.longSilent(now, t) && (!m.blocked || isUnwatched) {
+		isUnwatched := now.Sub(m.silentSince) >= blockedUntilDead && now.Sub(m.lastOpenAt) >= blockedUntilDead
+		if m.longSilent(now, t) && (!m.mayBeBlocked || isUnwatched) {
 			m = m.withHealth(peer.Dead, now)
 		}
 	}
 	return m
 }
 
-// withContact returns the state after a check of the open connections.
+// withContact returns the state after a check of the connections that are still open. While new ones time out, they tell a blocked engine
+// from a lost machine, because the kernel acknowledges data even if the engine reads none.
 func (m healthState) withContact(c contact, now time.Time) healthState {
 	// The engine has accepted or refused a connection since the check began, which is better evidence.
-	if m.silent.IsZero() {
+	if m.silentSince.IsZero() {
 		return m
 	}
 	if c.isOpen {
-		m.watched = now
+		m.lastOpenAt = now
 	}
 
-	isHeard := now.Sub(c.heard) < acknowledgedWithin
+	isAcknowledging := now.Sub(c.heard) < acknowledgedWithin
 	switch {
-	case isHeard && m.ignores && c.heard.After(m.silent):
-		// The machine is there, so the engine's queue is full. Without an address or a route, new work must go elsewhere anyway.
-		m.silent = c.heard
-		m.blocked = true
+	case isAcknowledging && m.dialTimedOut && c.heard.After(m.silentSince):
+		// The machine still acknowledges, so new connections time out only because the engine's queue is full. Its users stay. This does
+		// not apply if the probe has found no address or no route, because then no request can reach the engine.
+		m.silentSince = c.heard
+		m.mayBeBlocked = true
 		m.busy = true
 		if m.health == peer.Dead {
 			m = m.withHealth(peer.Unhealthy, now)
 		}
-	case !isHeard && c.awaited >= acknowledgedWithin:
-		// A full queue does not explain this, so the engine is dead if the silence lasts.
-		m.blocked = false
+	case !isAcknowledging && c.awaited >= acknowledgedWithin:
+		// Even the kernel does not respond, which no busy engine can cause. The engine counts as dead if this lasts.
+		m.mayBeBlocked = false
 		m.busy = false
 	case c.heard.IsZero():
-		// This node cannot tell, so it must not overrule one whose connections have gone unacknowledged.
+		// This node has no acknowledgment to judge by. If it reported the engine as busy, it would keep users there even though another
+		// node has found the machine gone.
 		m.busy = false
 	}
 	return m
@@ -177,7 +186,7 @@ func (m healthState) interval(now time.Time, t Timing) time.Duration {
 }
 
 func (m healthState) restarting(now time.Time, t Timing) bool {
-	return m.health != peer.Healthy && now.Sub(m.died) < t.FailAfter+time.Second
+	return m.health != peer.Healthy && now.Sub(m.diedAt) < t.FailAfter+time.Second
 }
 
 // Restarting reports whether the engine has died so recently that its users wait for it, and is not healthy again yet.
@@ -189,7 +198,7 @@ func (e *Engine) Restarting() bool {
 
 // longSilent reports whether the engine's machine has been unreachable for so long that it counts as gone.
 func (m healthState) longSilent(now time.Time, t Timing) bool {
-	return !m.silent.IsZero() && now.Sub(m.silent) >= max(silenceUntilDead, t.Hold)
+	return !m.silentSince.IsZero() && now.Sub(m.silentSince) >= max(silenceUntilDead, t.Hold)
 }
 
 // Silent reports whether the engine's machine has been unreachable for long. A dead engine that is not silent refuses connections.
@@ -203,17 +212,17 @@ func (e *Engine) Silent() bool {
 func (e *Engine) Responds() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.state.silent.IsZero()
+	return e.state.silentSince.IsZero()
 }
 
 // FailingFor returns how long an unhealthy engine has been failing its probes without being slow or unreachable, or 0.
 func (e *Engine) FailingFor() time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.state.health != peer.Unhealthy || e.state.failing.IsZero() {
+	if e.state.health != peer.Unhealthy || e.state.failingSince.IsZero() {
 		return 0
 	}
-	return e.now().Sub(e.state.failing)
+	return e.now().Sub(e.state.failingSince)
 }
 
 // LastResponse returns when the engine last responded to a probe, or the zero time if its probes only connect.
@@ -225,7 +234,7 @@ func (e *Engine) LastResponse() time.Time {
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.state.answered
+	return e.state.answeredAt
 }
 
 func (m healthState) withHealth(h peer.Health, now time.Time) healthState {
@@ -321,7 +330,7 @@ func (e *Engine) acceptsConnections(since time.Time) bool {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.localAddr.IsValid() || !e.state.accepted.Before(since)
+	return e.localAddr.IsValid() || !e.state.acceptedAt.Before(since)
 }
 
 func (e *Engine) probeHealth(ctx context.Context, timeout time.Duration) error {

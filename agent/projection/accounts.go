@@ -93,7 +93,7 @@ func (a *accounts) SignIn(ctx context.Context, name, password string, try func(s
 		return nil, err
 	}
 	// The check takes a while, in which the user may have been disabled.
-	return a.Again(ctx, account.LocalPrefix+row.Name)
+	return a.UserBySubject(ctx, account.LocalPrefix+row.Name)
 }
 
 // checkPassword checks the password of a local user. If row is nil, the name still goes through try and the check, so that it cannot be
@@ -151,7 +151,7 @@ func (a *accounts) ByTicket(ctx context.Context, ticket []byte, once func(id str
 	if err := once(t.ID); err != nil {
 		return nil, err
 	}
-	return a.unlessLocal(a.directory.Known(ctx, t.User, t.Realm))
+	return a.unlessLocal(a.directory.UserByPrincipal(ctx, t.User, t.Realm))
 }
 
 // unlessLocal passes on the result of a directory lookup, but returns a NotAllowed error if the directory's user has the same name as
@@ -172,12 +172,12 @@ func (a *accounts) unlessLocal(u *account.User, err error) (*account.User, error
 	return u, err
 }
 
-// Again implements signin.Accounts.
-func (a *accounts) Again(ctx context.Context, subject string) (*account.User, error) {
+// UserBySubject implements signin.Accounts.
+func (a *accounts) UserBySubject(ctx context.Context, subject string) (*account.User, error) {
 	name, own := strings.CutPrefix(subject, account.LocalPrefix)
 	switch {
 	case !own && a.directory != nil:
-		return a.unlessLocal(a.directory.Again(ctx, subject))
+		return a.unlessLocal(a.directory.UserBySubject(ctx, subject))
 	case own:
 		row := a.p.View().User(name)
 		if row != nil && row.Disabled {

@@ -210,7 +210,7 @@ func TestLDAPUserCannotTakeALocalUsersName(t *testing.T) {
 				u, err := with(allow).SignIn(t.Context(), typed, "pass", anyTry)
 				refused(typed, u, err)
 			}
-			u, err := with(allow).Again(t.Context(), before.Subject)
+			u, err := with(allow).UserBySubject(t.Context(), before.Subject)
 			refused("the recheck of an earlier sign-in", u, err)
 		}
 	})

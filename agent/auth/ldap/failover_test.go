@@ -71,7 +71,7 @@ func TestRecheckFailsOverWithinTwoSeconds(t *testing.T) {
 				recheck := func() error {
 					ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 					defer cancel()
-					_, err := d.Again(ctx, "uuid:id of ada")
+					_, err := d.UserBySubject(ctx, "uuid:id of ada")
 					return err
 				}
 				err := recheck()

@@ -37,8 +37,8 @@ func TestDirectoryThatWithholdsWhoIsDisabledAdmitsUsersOnlyByPassword(t *testing
 		testkit.OK(t, err)
 		expect := func(when string, isWithheld bool) {
 			t.Helper()
-			_, again := d.Again(t.Context(), u.Subject)
-			_, known := d.Known(t.Context(), "ada", "CORP.EXAMPLE")
+			_, again := d.UserBySubject(t.Context(), u.Subject)
+			_, known := d.UserByPrincipal(t.Context(), "ada", "CORP.EXAMPLE")
 			for _, err := range []error{again, known} {
 				if errors.Is(err, account.ErrWithheld) != isWithheld || !isWithheld && err != nil {
 					t.Errorf("%s %s, the recheck gave %v and the ticket %v, want a need for the password: %t", when, attribute, again, known, isWithheld)
@@ -160,10 +160,10 @@ func TestTicketAndDomainPrefixSelectTheAccountOfTheirDomain(t *testing.T) {
 	s.addUser("eve", inEU)
 	d := s.directory(func(c *ldap.Config) { c.NameClaim = "userPrincipalName" })
 
-	if u, err := d.Known(t.Context(), "ada", "CORP.EXAMPLE"); err != nil || u.Name != "ada@corp.example" {
+	if u, err := d.UserByPrincipal(t.Context(), "ada", "CORP.EXAMPLE"); err != nil || u.Name != "ada@corp.example" {
 		t.Errorf("the ticket of ada@CORP.EXAMPLE gave %+v, %v, want her own account", u, err)
 	}
-	if u, err := d.Known(t.Context(), "eve", "CORP.EXAMPLE"); err == nil {
+	if u, err := d.UserByPrincipal(t.Context(), "eve", "CORP.EXAMPLE"); err == nil {
 		t.Errorf("the ticket of eve@CORP.EXAMPLE gave %+v, want a refusal instead of her namesake", u)
 	}
 

@@ -161,7 +161,7 @@ func TestSignInReturnsTheUserWithNestedGroups(t *testing.T) {
 						t.Errorf("SignIn(%q) called try with %q, want the user's subject; user (-want +got):\n%s", typed, tried, diff)
 					}
 				}
-				u, err := d.Again(t.Context(), c.want.Subject)
+				u, err := d.UserBySubject(t.Context(), c.want.Subject)
 				testkit.OK(t, err)
 				if diff := cmp.Diff(c.want, u); diff != "" {
 					t.Errorf("Again (-want +got):\n%s", diff)
@@ -247,15 +247,15 @@ func testRecheckDetectsUsersWhoLostAccess(t *testing.T) {
 		{"uuid:id of zoe", account.NotAllowed}, {"uuid:id of ben", account.NotAllowed},
 		{"dn:uid=ada,dc=other", account.NotAllowed}, {"dn:uid=zoe" + people, account.NotAllowed}, {"", account.NotAllowed},
 	} {
-		if _, err := d.Again(t.Context(), c.subject); kindOf(t, err) != c.kind {
+		if _, err := d.UserBySubject(t.Context(), c.subject); kindOf(t, err) != c.kind {
 			t.Errorf("Again(%q) = %v, want an error of kind %d", c.subject, err, c.kind)
 		}
 	}
-	if u, err := d.Again(t.Context(), "dn:uid=ada"+people); err != nil || u.Name != "ada" {
+	if u, err := d.UserBySubject(t.Context(), "dn:uid=ada"+people); err != nil || u.Name != "ada" {
 		t.Errorf("Again by DN = %v, %v, want ada", u, err)
 	}
 	s.Lock(func() { s.Entries[1].Attrs["nsaccountlock"] = []string{"TRUE"} })
-	if _, err := d.Again(t.Context(), "uuid:id of ada"); kindOf(t, err) != account.Disabled {
+	if _, err := d.UserBySubject(t.Context(), "uuid:id of ada"); kindOf(t, err) != account.Disabled {
 		t.Errorf("Again for a locked account = %v, want Disabled", err)
 	}
 }

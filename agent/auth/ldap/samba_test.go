@@ -51,7 +51,7 @@ func TestSambaDomainControllerSignsUsersIn(t *testing.T) {
 		if got := groupNames(u); !slices.Equal(got, []string{"Domain Users", "Users", "analysts", "finance"}) {
 			t.Errorf("%s is in %q, want the primary group and no distribution list", typed, got)
 		}
-		if again, err := d.Again(t.Context(), u.Subject); err != nil || again.Name != "ada" {
+		if again, err := d.UserBySubject(t.Context(), u.Subject); err != nil || again.Name != "ada" {
 			t.Errorf("Again after signing in as %s = %+v, %v, want ada", typed, again, err)
 		}
 	}
@@ -93,8 +93,8 @@ func rechecksByPassword(t *testing.T, d *ldap.Directory, password string) {
 	u, err := d.SignIn(t.Context(), "hidden", password, anyTry)
 	testkit.OK(t, err)
 
-	_, again := d.Again(t.Context(), u.Subject)
-	_, known := d.Known(t.Context(), "hidden", "CORP.EXAMPLE")
+	_, again := d.UserBySubject(t.Context(), u.Subject)
+	_, known := d.UserByPrincipal(t.Context(), "hidden", "CORP.EXAMPLE")
 	if !errors.Is(again, account.ErrWithheld) || !errors.Is(known, account.ErrWithheld) {
 		t.Errorf("the recheck gave %v and the ticket %v, want ErrWithheld", again, known)
 	}
@@ -110,7 +110,7 @@ func servesGlobalCatalog(t *testing.T, cfg ldap.Config, password string) {
 
 	u, err := d.SignIn(t.Context(), `ACME\ada`, password, anyTry)
 	testkit.OK(t, err)
-	if again, err := d.Again(t.Context(), u.Subject); err != nil || !slices.Contains(again.Groups, "Domain Users") {
+	if again, err := d.UserBySubject(t.Context(), u.Subject); err != nil || !slices.Contains(again.Groups, "Domain Users") {
 		t.Errorf("Again in the global catalog = %+v, %v, want a member of Domain Users", again, err)
 	}
 }
@@ -168,7 +168,7 @@ func knowsTickets(t *testing.T, d *ldap.Directory) {
 			t.Error(err)
 			return
 		}
-		if u, err = d.Known(r.Context(), ticket.User, ticket.Realm); err != nil {
+		if u, err = d.UserByPrincipal(r.Context(), ticket.User, ticket.Realm); err != nil {
 			t.Error(err)
 		}
 	}))
@@ -181,10 +181,10 @@ func knowsTickets(t *testing.T, d *ldap.Directory) {
 	if u == nil || u.Name != "ada" || !slices.Contains(u.Groups, "analysts") {
 		t.Errorf("the ticket signed in %+v, want ada in analysts", u)
 	}
-	if _, err := d.Known(t.Context(), "ada", "OTHER.EXAMPLE"); kindOf(t, err) != account.NotAllowed {
+	if _, err := d.UserByPrincipal(t.Context(), "ada", "OTHER.EXAMPLE"); kindOf(t, err) != account.NotAllowed {
 		t.Errorf("Known for another domain = %v, want NotAllowed", err)
 	}
-	if _, err := d.Known(t.Context(), "off", "CORP.EXAMPLE"); kindOf(t, err) != account.Disabled {
+	if _, err := d.UserByPrincipal(t.Context(), "off", "CORP.EXAMPLE"); kindOf(t, err) != account.Disabled {
 		t.Errorf("Known for a disabled account = %v, want Disabled", err)
 	}
 }

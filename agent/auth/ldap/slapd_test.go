@@ -155,7 +155,7 @@ func TestSlapdSignsUsersInAndLocksAccounts(t *testing.T) {
 		!slices.Equal(u.Groups, []string{"finance", "cn=finance" + groups, "analysts", "cn=analysts" + groups}) {
 		t.Errorf("SignIn = %+v, want a UUID and the groups finance and analysts", u)
 	}
-	if again, err := d.Again(t.Context(), u.Subject); err != nil || fmt.Sprint(again) != fmt.Sprint(u) {
+	if again, err := d.UserBySubject(t.Context(), u.Subject); err != nil || fmt.Sprint(again) != fmt.Sprint(u) {
 		t.Errorf("Again = %+v, %v, want %+v", again, err, u)
 	}
 	for _, c := range []struct {
@@ -171,7 +171,7 @@ func TestSlapdSignsUsersInAndLocksAccounts(t *testing.T) {
 			t.Errorf("SignIn(%q, %q) = %v, want an error of kind %d", c.name, c.pass, err, c.want)
 		}
 	}
-	if _, err := d.Again(t.Context(), u.Subject); err != nil {
+	if _, err := d.UserBySubject(t.Context(), u.Subject); err != nil {
 		t.Errorf("Again after others guessed the password = %v, want the user to stay signed in", err)
 	}
 }

@@ -86,9 +86,9 @@ func (d *Directory) SignIn(ctx context.Context, name, password string, try func(
 	})
 }
 
-// Again looks up a signed-in user without a password, because the groups may have changed or the account may have been disabled. It
-// returns account.ErrWithheld if only a password can show the latter.
-func (d *Directory) Again(ctx context.Context, subject string) (*account.User, error) {
+// UserBySubject looks up a signed-in user by the account's permanent ID, because the groups may have changed or the account may have been
+// disabled. It returns account.ErrWithheld if only a password can show the latter.
+func (d *Directory) UserBySubject(ctx context.Context, subject string) (*account.User, error) {
 	return d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		e, err := s.bySubject(subject)
 		if err != nil {
@@ -101,8 +101,8 @@ func (d *Directory) Again(ctx context.Context, subject string) (*account.User, e
 	})
 }
 
-// Known looks up a user who was authenticated by a Kerberos ticket. It admits only users who could also sign in with a password.
-func (d *Directory) Known(ctx context.Context, name, realm string) (*account.User, error) {
+// UserByPrincipal looks up the user whom a Kerberos ticket names. It admits only users who could also sign in with a password.
+func (d *Directory) UserByPrincipal(ctx context.Context, name, realm string) (*account.User, error) {
 	return d.withSession(ctx, func(string, ...any) {}, func(s *session) (*account.User, error) {
 		if own := realmOf(s.root); s.active && !strings.EqualFold(own, realm) {
 			return nil, account.Fail(account.NotAllowed, "the ticket is from the domain %.128q, "+
@@ -372,7 +372,7 @@ func (s *session) search(base string, scope, limit int, filter string, attribute
 	return r.Entries, err
 }
 
-// admit builds the User for an entry and checks that they are allowed to sign in.
+// admit returns the User for an entry if they may sign in, and if no other account would have the same name in usher.
 func (s *session) admit(e *wire.Entry) (*account.User, error) {
 	u, err := s.identify(e)
 	if err != nil {
@@ -394,7 +394,8 @@ func (s *session) admitWithoutPassword(e *wire.Entry) (*account.User, error) {
 	return u, s.checkControl(e)
 }
 
-// identify is admit for an account by itself.
+// identify builds the User for an entry, and checks that the account is enabled and may sign in. Unlike admit, it does not look for
+// other accounts with the same name.
 func (s *session) identify(e *wire.Entry) (*account.User, error) {
 	names := e.GetEqualFoldAttributeValues(s.nameClaim())
 	if len(names) == 0 {

@@ -196,10 +196,10 @@ func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Proble
 		b.MovedFrom = lb.cfg.Directory().NodeName(w.Left.From.Node())
 	}
 	home := lb.restrictToHome(&w)
-	if lb.takesBack(w) {
+	if lb.returnsToFormer(w) {
 		lb.cfg.OnPlace("returned")
 		b.Engine = w.Former.Engine
-		if !w.Former.Unproven {
+		if !w.Former.IsUnconfirmed {
 			b.Trace = cmp.Or(w.Former.Trace, session.TraceExpired)
 		}
 		return b, nil

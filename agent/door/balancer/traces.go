@@ -38,17 +38,20 @@ type Search struct {
 	began time.Time
 }
 
-// Former is the engine that has a returning user's work. The zero value stands for a new user.
+// Former is the engine that a returning user had before, and that may still have their work. The zero value stands for a new user.
 type Former struct {
 	Engine peer.EngineID
-	// Yields means that a saturated or failing engine does not get the session. It is for a name that many people may share.
-	Yields bool
-	Trace  session.TraceState // session.TraceReplaced, or empty
-	// Unproven means that only the client names the engine. The session is then subject to its limit and its drain, like any new one.
-	Unproven bool
+	Trace  session.TraceState // session.TraceReplaced if the new session replaces one that is still open, and otherwise empty
+
+	// UnlessOverloaded sends the user elsewhere if the engine is saturated or failing. It is set if the engine was found by a user name,
+	// because all the people who share an account would otherwise pile up there.
+	UnlessOverloaded bool
+	// IsUnconfirmed means that the request names the engine, but no node has a record that the user was there. The session then counts
+	// as new, so the engine refuses it if it is full or draining.
+	IsUnconfirmed bool
 }
 
-// FormerOf returns the engine of a trace if it would take the user back. f may be nil.
+// FormerOf returns the engine that a search has found, if its node says that it would accept the user again. f may be nil.
 func FormerOf(f *session.Found) Former {
 	if f == nil || !f.Accepts {
 		return Former{}
@@ -56,16 +59,17 @@ func FormerOf(f *session.Found) Former {
 	return Former{Engine: f.Engine}
 }
 
-// takesBack reports whether the session goes to its former engine. The owner has just vouched for the engine's health and state, so
-// gossip, which may not have noticed its return, is ignored.
-func (lb *Balancer) takesBack(w Request) bool {
+// returnsToFormer reports whether the session opens on w.Former, instead of being placed by load. It does not check the engine's health
+// and state: the engine's own node has just reported them, and gossip may still be behind.
+func (lb *Balancer) returnsToFormer(w Request) bool {
 	dir, e := lb.cfg.Directory(), w.Former.Engine
 	if e == "" || dir == nil || !w.App.Has(e) || slices.Contains(w.Exclude, e) {
 		return false
 	}
+
 	cs := slices.DeleteFunc(append(lb.Engines(dir, w.App, w.Filter.Document), dir.Unreported...), func(c placement.Candidate) bool {
 		overloaded := c.Load.Usage.Saturated || c.Load.Usage.Failures == peer.FailuresConfirmed
-		return !dir.Routes.Same(c.Engine, e) || w.Former.Yields && overloaded
+		return !dir.Routes.Same(c.Engine, e) || w.Former.UnlessOverloaded && overloaded
 	})
 	if len(cs) > 0 && lb.cfg.Rules != nil && w.Former.Trace != session.TraceReplaced { // Rules do not move an open session.
 		cs, _ = lb.cfg.Rules.Narrow(w.Filter, cs)

@@ -23,8 +23,8 @@ import (
 type Accounts interface {
 	// SignIn checks a password. It first calls try with the account's subject, and stops if try returns an error.
 	SignIn(ctx context.Context, name, password string, try func(subject string) error) (*account.User, error)
-	// Again looks up a user who has signed in before, without a password.
-	Again(ctx context.Context, subject string) (*account.User, error)
+	// UserBySubject looks up a user who has signed in before, without a password.
+	UserBySubject(ctx context.Context, subject string) (*account.User, error)
 }
 
 const (
@@ -280,7 +280,7 @@ func (x *flow) recheckAccount(next func()) *page.Problem {
 	}
 	ctx, cancel := context.WithTimeout(x.HTTP.Context(), recheckTimeout)
 	defer cancel()
-	u, err := s.Accounts.Again(ctx, k.Pass.Subject)
+	u, err := s.Accounts.UserBySubject(ctx, k.Pass.Subject)
 	if errors.Is(err, account.ErrWithheld) { // The sign-in is not revoked, because that would end the sessions of every user each hour.
 		svc.log.Info().Err(err).Str(logUser, k.Pass.Name).Str("provider", s.Name).Msg("the recheck needs the user's password")
 		return problemNeedsPassword

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// This file has the key refresh of usher-app.yaml, and what it means for an app's versions. script.go runs the script, and archive.go
+// This file has the refresh section of usher-app.yaml, and what it means for an app's versions. script.go runs the script, and archive.go
 // moves its output. See ADR 0122.
 
 // OutputDir is the folder into which an app's script writes, and from which the app reads.
@@ -25,7 +25,7 @@ const minEvery = 10 * time.Second
 // errNoOutput is why a request gets no process before the first run has succeeded.
 var errNoOutput = errors.New("the app is waiting for the first output of its script")
 
-// Refresh is the key refresh of usher-app.yaml. The scheduler validates the schedule.
+// Refresh is the refresh section of usher-app.yaml. The scheduler validates the schedule.
 type Refresh struct {
 	Script   string   `json:"script"`
 	Cron     string   `json:"cron"`
@@ -48,7 +48,7 @@ func (r *Refresh) kind() string {
 	return "streamlit"
 }
 
-// checkRefresh validates the key refresh, and cleans the script's path.
+// checkRefresh validates the refresh section, and cleans the script's path.
 func (s *settings) checkRefresh() error {
 	r := s.Refresh
 	if r == nil {
@@ -91,7 +91,7 @@ func isFileIn(folder fs.FS) func(string) bool {
 
 var refreshKey = regexp.MustCompile(`(?m)^refresh *:`)
 
-// DeclaredRefresh returns the key refresh in the text of a usher-app.yaml, or nil. mentioned is also true if the text has that key but is
+// DeclaredRefresh returns the refresh section in the text of a usher-app.yaml, or nil. mentioned is also true if the text has that section but is
 // invalid. exists reports whether the app has a file.
 func DeclaredRefresh(text []byte, exists func(name string) bool) (_ *Refresh, mentioned bool, _ error) {
 	s, err := parseForAnyNode(text)
@@ -101,7 +101,7 @@ func DeclaredRefresh(text []byte, exists func(name string) bool) (_ *Refresh, me
 	return s.Refresh, s.Refresh != nil, s.checkScript(exists)
 }
 
-// RefreshIn returns the key refresh of the app in a folder. It returns nil if there is none, or the settings are invalid.
+// RefreshIn returns the refresh section of the app in a folder. It returns nil if there is none, or the settings are invalid.
 func RefreshIn(folder fs.FS) *Refresh {
 	s, err := settingsIn(folder)
 	if err != nil {

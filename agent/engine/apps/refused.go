@@ -138,7 +138,9 @@ func (a *app) refusalReport(now time.Time) string {
 // already, or if the result would exceed limit bytes. The warning app_writes then still has the report.
 func withRefusal(failure, refused string, limit int) string {
 	both := failure + "; " + refused
-	if failure == "" || refused == "" || strings.Contains(failure, addData) || len(both) > limit {
+	hasBoth := failure != "" && refused != ""
+	namesTheLine := strings.Contains(failure, addData)
+	if !hasBoth || namesTheLine || len(both) > limit {
 		return cmp.Or(failure, refused)
 	}
 	return both

@@ -290,7 +290,8 @@ func (s *Server) savedFiles(name string) (folders []string, needsData bool) {
 		}
 	}
 
-	hasSaved := len(folders) > 0 || discards || !hasFolder && s.hasBookmarks(name)
+	hasWritten := len(folders) > 0 || discards
+	hasSaved := hasWritten || !hasFolder && s.hasBookmarks(name)
 	return folders, hasSaved && s.needsData(v)
 }
 

@@ -164,7 +164,7 @@ func TestSignInReturnsTheUserWithNestedGroups(t *testing.T) {
 				u, err := d.UserBySubject(t.Context(), c.want.Subject)
 				testkit.OK(t, err)
 				if diff := cmp.Diff(c.want, u); diff != "" {
-					t.Errorf("Again (-want +got):\n%s", diff)
+					t.Errorf("UserBySubject (-want +got):\n%s", diff)
 				}
 			})
 		})
@@ -248,15 +248,15 @@ func testRecheckDetectsUsersWhoLostAccess(t *testing.T) {
 		{"dn:uid=ada,dc=other", account.NotAllowed}, {"dn:uid=zoe" + people, account.NotAllowed}, {"", account.NotAllowed},
 	} {
 		if _, err := d.UserBySubject(t.Context(), c.subject); kindOf(t, err) != c.kind {
-			t.Errorf("Again(%q) = %v, want an error of kind %d", c.subject, err, c.kind)
+			t.Errorf("UserBySubject(%q) = %v, want an error of kind %d", c.subject, err, c.kind)
 		}
 	}
 	if u, err := d.UserBySubject(t.Context(), "dn:uid=ada"+people); err != nil || u.Name != "ada" {
-		t.Errorf("Again by DN = %v, %v, want ada", u, err)
+		t.Errorf("UserBySubject by DN = %v, %v, want ada", u, err)
 	}
 	s.Lock(func() { s.Entries[1].Attrs["nsaccountlock"] = []string{"TRUE"} })
 	if _, err := d.UserBySubject(t.Context(), "uuid:id of ada"); kindOf(t, err) != account.Disabled {
-		t.Errorf("Again for a locked account = %v, want Disabled", err)
+		t.Errorf("UserBySubject for a locked account = %v, want Disabled", err)
 	}
 }
 

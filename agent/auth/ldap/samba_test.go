@@ -52,7 +52,7 @@ func TestSambaDomainControllerSignsUsersIn(t *testing.T) {
 			t.Errorf("%s is in %q, want the primary group and no distribution list", typed, got)
 		}
 		if again, err := d.UserBySubject(t.Context(), u.Subject); err != nil || again.Name != "ada" {
-			t.Errorf("Again after signing in as %s = %+v, %v, want ada", typed, again, err)
+			t.Errorf("UserBySubject after signing in as %s = %+v, %v, want ada", typed, again, err)
 		}
 	}
 	if err := d.Try(t.Context(), "ada", "", t.Logf); err != nil {
@@ -111,7 +111,7 @@ func servesGlobalCatalog(t *testing.T, cfg ldap.Config, password string) {
 	u, err := d.SignIn(t.Context(), `ACME\ada`, password, anyTry)
 	testkit.OK(t, err)
 	if again, err := d.UserBySubject(t.Context(), u.Subject); err != nil || !slices.Contains(again.Groups, "Domain Users") {
-		t.Errorf("Again in the global catalog = %+v, %v, want a member of Domain Users", again, err)
+		t.Errorf("UserBySubject in the global catalog = %+v, %v, want a member of Domain Users", again, err)
 	}
 }
 
@@ -182,9 +182,9 @@ func knowsTickets(t *testing.T, d *ldap.Directory) {
 		t.Errorf("the ticket signed in %+v, want ada in analysts", u)
 	}
 	if _, err := d.UserByPrincipal(t.Context(), "ada", "OTHER.EXAMPLE"); kindOf(t, err) != account.NotAllowed {
-		t.Errorf("Known for another domain = %v, want NotAllowed", err)
+		t.Errorf("UserByPrincipal for another domain = %v, want NotAllowed", err)
 	}
 	if _, err := d.UserByPrincipal(t.Context(), "off", "CORP.EXAMPLE"); kindOf(t, err) != account.Disabled {
-		t.Errorf("Known for a disabled account = %v, want Disabled", err)
+		t.Errorf("UserByPrincipal for a disabled account = %v, want Disabled", err)
 	}
 }

@@ -156,7 +156,7 @@ func TestSlapdSignsUsersInAndLocksAccounts(t *testing.T) {
 		t.Errorf("SignIn = %+v, want a UUID and the groups finance and analysts", u)
 	}
 	if again, err := d.UserBySubject(t.Context(), u.Subject); err != nil || fmt.Sprint(again) != fmt.Sprint(u) {
-		t.Errorf("Again = %+v, %v, want %+v", again, err, u)
+		t.Errorf("UserBySubject = %+v, %v, want %+v", again, err, u)
 	}
 	for _, c := range []struct {
 		name, pass string
@@ -172,6 +172,6 @@ func TestSlapdSignsUsersInAndLocksAccounts(t *testing.T) {
 		}
 	}
 	if _, err := d.UserBySubject(t.Context(), u.Subject); err != nil {
-		t.Errorf("Again after others guessed the password = %v, want the user to stay signed in", err)
+		t.Errorf("UserBySubject after others guessed the password = %v, want the user to stay signed in", err)
 	}
 }

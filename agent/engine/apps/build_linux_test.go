@@ -108,14 +108,14 @@ func TestPackagesAreBuiltOnceAtDeployment(t *testing.T) {
 		w.equal("builds at a time", w.running.Load(), 1)
 		w.wait(2 * fakeBuild)
 		w.equal("builds and processes without a user", fmt.Sprint(w.builds.Load(), w.starts.Load()), "2 0")
-		w.has(w.get("ada", "/a/echo"), "VIRTUAL_ENV="+filepath.Join(w.o.StateDir, environmentsDir, environmentPrefix("a")))
+		w.contains(w.get("ada", "/a/echo"), "VIRTUAL_ENV="+filepath.Join(w.o.StateDir, environmentsDir, environmentPrefix("a")))
 		w.deploy("a/main", "v2")
 		w.stop()
 		w.open()
-		w.has(w.get("ada", "/a/"), "200 v2")
+		w.contains(w.get("ada", "/a/"), "200 v2")
 		w.equal("builds after a change of the code and a restart", w.builds.Load(), 2)
 		w.minor.Add(1)
-		w.has(w.get("ada", "/b/"), "200 v1")
+		w.contains(w.get("ada", "/b/"), "200 v1")
 		w.equal("builds after an upgrade of Python", w.builds.Load(), 3)
 	})
 }
@@ -123,8 +123,8 @@ func TestPackagesAreBuiltOnceAtDeployment(t *testing.T) {
 func TestNodeBuildsNothingUnlessItsFileSaysSo(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/requirements.txt", "broken")
-		w.has(w.get("ada", "/a/"), "200 v1")
-		w.has(w.api("GET", "log?document=a", ""), "this node ignores requirements.txt")
+		w.contains(w.get("ada", "/a/"), "200 v1")
+		w.contains(w.api("GET", "log?document=a", ""), "this node ignores requirements.txt")
 	})
 }
 
@@ -141,11 +141,11 @@ func TestFailedBuildIsExplainedAndLeavesThePreviousVersionServing(t *testing.T) 
 					testkit.OK(w, os.Remove(filepath.Join(w.tools, "uv")))
 				}
 				w.deploy("a/main", "v2", "a/requirements.txt", list)
-				w.has(w.get("ada", "/a/"), "200 v1")
+				w.contains(w.get("ada", "/a/"), "200 v1")
 				w.wait(11 * time.Minute)
-				w.has(w.get("ben", "/a/"), "200 v1")
-				w.has(w.api("GET", "documents", ""), "did not start: install the packages of requirements.txt: ", want, "!password")
-				w.has(w.api("GET", "log?document=a", ""), want)
+				w.contains(w.get("ben", "/a/"), "200 v1")
+				w.contains(w.api("GET", "documents", ""), "did not start: install the packages of requirements.txt: ", want).lacks("password")
+				w.contains(w.api("GET", "log?document=a", ""), want)
 				w.equal("environments, apart from that of a running build", w.environments()-int(w.running.Load()), 1)
 			})
 		})
@@ -155,17 +155,17 @@ func TestFailedBuildIsExplainedAndLeavesThePreviousVersionServing(t *testing.T) 
 func TestMissingRenvIsExplained(t *testing.T) {
 	withBuildServer(t, func(w *buildServer) {
 		w.deploy("a/app.R", "", "a/renv.lock", "{}", "a/requirements.txt", "for reticulate")
-		w.has(w.get("ada", "/a/"), "could not start")
-		w.has(w.api("GET", "documents", ""), "packages of renv.lock: R on this node lacks the package renv")
+		w.contains(w.get("ada", "/a/"), "could not start")
+		w.contains(w.api("GET", "documents", ""), "packages of renv.lock: R on this node lacks the package renv")
 	})
 }
 
 func TestFirstUserWaitsForBuildBeyondStartTimeout(t *testing.T) {
 	withBuildServer(t, func(w *buildServer) {
 		w.deploy("a/main", "v1", "a/requirements.txt", "one", "a/usher-app.yaml", "start_timeout: 5s")
-		w.has(w.get("ada", "/a/"), "200 v1")
+		w.contains(w.get("ada", "/a/"), "200 v1")
 		w.deploy("b/main", "v1", "b/requirements.txt", "large")
-		w.has(w.get("ada", "/b/"), "could not start")
+		w.contains(w.get("ada", "/b/"), "could not start")
 	})
 }
 
@@ -177,10 +177,10 @@ func TestBuildIsRetriedWhenTheMirrorReturns(t *testing.T) {
 		w.equal("attempts in a minute", w.builds.Load(), 3)
 		w.offline.Store(false)
 		w.wait(time.Minute)
-		w.has(w.api("GET", "documents", ""), "!error")
+		w.lacks(w.api("GET", "documents", ""), "error")
 		w.stop()
 		w.open()
-		w.has(w.api("GET", "log?document=a", ""), "error: no solution", "the packages are installed")
+		w.contains(w.api("GET", "log?document=a", ""), "error: no solution", "the packages are installed")
 	})
 }
 
@@ -189,8 +189,8 @@ func TestHangingBuildDelaysAnotherAppByAMinuteAndRarelyRunsAgain(t *testing.T) {
 		w.deploy("a/main", "v1", "a/requirements.txt", "hangs")
 		w.wait(time.Second)
 		w.deploy("b/main", "v1", "b/requirements.txt", "one")
-		w.has(w.get("ada", "/b/"), "200 v1")
-		w.has(w.api("GET", "log?document=b", ""), "waiting for another app's packages")
+		w.contains(w.get("ada", "/b/"), "200 v1")
+		w.contains(w.api("GET", "log?document=b", ""), "waiting for another app's packages")
 		w.wait(30 * time.Minute)
 		w.equal("builds", w.builds.Load(), 2)
 	})
@@ -199,13 +199,13 @@ func TestHangingBuildDelaysAnotherAppByAMinuteAndRarelyRunsAgain(t *testing.T) {
 func TestLaterDeploymentReplacesRunningBuild(t *testing.T) {
 	withBuildServer(t, func(w *buildServer) {
 		w.deploy("a/main", "v1", "a/requirements.txt", "hangs")
-		w.has(w.page("ada", "/a/"), "503")
+		w.contains(w.page("ada", "/a/"), "503")
 		w.deploy("a/main", "v2", "a/requirements.txt", "one")
 		w.wait(5 * time.Second)
 		w.deploy("a/main", "v3")
-		w.has(w.get("ada", "/a/"), "200 v3")
+		w.contains(w.get("ada", "/a/"), "200 v3")
 		w.equal("builds, running ones, and environments", fmt.Sprint(w.builds.Load(), w.running.Load(), w.environments()), "2 0 1")
-		w.has(w.api("GET", "documents", ""), "!error")
+		w.lacks(w.api("GET", "documents", ""), "error")
 	})
 }
 
@@ -235,15 +235,15 @@ func TestEnvironmentsAreKeptForProcessesAndOneRollback(t *testing.T) {
 func TestBuildTrustsTheSystemsCertificatesIfThereAreAny(t *testing.T) {
 	withBuildServer(t, func(w *buildServer) {
 		w.deploy("a/main", "one", "a/requirements.txt", "public")
-		w.has(w.try("a", "without certificates"), "ready")
+		w.contains(w.try("a", "without certificates"), "ready")
 		w.certificates.Store(true)
 		w.deploy("a/requirements.txt", "private")
-		w.has(w.try("a", "with certificates"), "ready")
+		w.contains(w.try("a", "with certificates"), "ready")
 		w.stop()
 		w.o.Environ = []string{"UV_SYSTEM_CERTS=false"}
 		w.open()
 		w.deploy("a/requirements.txt", "also public")
-		w.has(w.try("a", "overridden"), "ready")
+		w.contains(w.try("a", "overridden"), "ready")
 	})
 }
 

@@ -109,7 +109,7 @@ func TestStaticAppsScriptsAreCompressed(t *testing.T) {
 		w.deploy("a/usher-app.yaml", "kind: static", "a/index.html", text, "a/a.js", text, "a/small.js", "1")
 		for name, want := range map[string]string{"a.js": "200 [gzip]", "index.html": "200 []", "small.js": "200 []"} {
 			got, body := w.asset("GET", "ada", "/a/"+name)
-			w.has(got, want)
+			w.contains(got, want)
 			w.equal(name+" is complete", body == text || body == "1", true)
 		}
 	})
@@ -143,7 +143,7 @@ func TestStreamedScriptIsNotHeldBack(t *testing.T) {
 func TestTruncatedScriptFails(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one")
-		w.has(w.get("ada", "/a/asset?as=truncated", "Accept-Encoding", "gzip"), "EOF", "!200")
+		w.contains(w.get("ada", "/a/asset?as=truncated", "Accept-Encoding", "gzip"), "EOF").lacks("200")
 	})
 }
 

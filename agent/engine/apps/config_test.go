@@ -48,7 +48,7 @@ func TestInspectRecognizesAppKindAndValidatesSettings(t *testing.T) {
 		w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 		w.write(tt[1:]...)
 		s, err := c.inspect(w.o.Dir)
-		w.has(fmt.Sprintln(s.Kind, s.File, err), tt[0])
+		w.contains(fmt.Sprintln(s.Kind, s.File, err), tt[0])
 	}
 }
 
@@ -66,7 +66,7 @@ func TestParseConfigRejectsInvalidKindsAndEnvironments(t *testing.T) {
 		"defaults: {environment: a}":               "no environment",
 	} {
 		_, err := ParseConfig([]byte(text))
-		(&testServer{T: t}).has(fmt.Sprint(err), want)
+		(&testServer{T: t}).contains(fmt.Sprint(err), want)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestExampleConfigInManualBuildsExpectedCommands(t *testing.T) {
 	c, err := ParseConfig([]byte(text))
 	testkit.OK(w, err)
 	for text, want := range map[string][]string{
-		"kind: streamlit":                       {"[/opt/streamlit/bin/python3 -c", "--server.port=1234", "PATH=/opt/streamlit/bin:/bin", "LANG=C.UTF-8", "!TOKEN"},
+		"kind: streamlit":                       {"[/opt/streamlit/bin/python3 -c", "--server.port=1234", "PATH=/opt/streamlit/bin:/bin", "LANG=C.UTF-8"},
 		"{kind: node, file: a.js}":              {"[node a.js]", "PORT=1234"},
 		"{kind: shiny-r, environment: finance}": {"[/opt/finance/bin/Rscript", "PATH=/opt/finance/bin:/bin", "R_LIBS=/opt"},
 	} {
@@ -90,7 +90,7 @@ func TestExampleConfigInManualBuildsExpectedCommands(t *testing.T) {
 		w.equal("memory", s.Memory, int64(4<<30))
 		p := &process{app: &app{}, version: &version{settings: s}, addr: "127.0.0.1:1234"}
 		cmd := c.command(p, []string{"PATH=/bin", "USHER_TOKEN=x"})
-		w.has(fmt.Sprint(cmd.Args, cmd.Env), want...)
+		w.contains(fmt.Sprint(cmd.Args, cmd.Env), want...).lacks("TOKEN")
 	}
 }
 
@@ -111,11 +111,15 @@ func TestKindsVariablesCombineWithAnEnvironment(t *testing.T) {
 	c, err := ParseConfig(fmt.Appendf(nil, `{prefix: /bi/, environments: {e: {path: %q, variables: {MODE: e}}},
   kinds: {a: {command: serve, variables: {PORT: "{port}", ROOT: "{prefix}/", MODE: kind}}}}`, bin))
 	testkit.OK(w, err)
-	for text, want := range map[string]string{"show_errors: true": "USHER_APP_SHOW_ERRORS=1", "": "!USHER_APP_SHOW_ERRORS"} {
+	for text, showsErrors := range map[string]bool{"show_errors: true": true, "": false} {
 		s, err := c.parseSettings([]byte("kind: a\nenvironment: e\n" + text))
 		testkit.OK(w, err)
 		cmd := c.command(&process{app: &app{name: "my app"}, version: &version{settings: s}, addr: "127.0.0.1:1234"}, nil)
-		w.has(fmt.Sprint(cmd.Args, cmd.Environ()), filepath.Join(bin, "serve"), "PORT=1234", "ROOT=/bi/my%20app/", "MODE=e", "!MODE=kind", want)
+
+		got := fmt.Sprint(cmd.Args, cmd.Environ())
+		w.contains(got, filepath.Join(bin, "serve"), "PORT=1234", "ROOT=/bi/my%20app/", "MODE=e").lacks("MODE=kind")
+		w.containsIf(showsErrors, got, "USHER_APP_SHOW_ERRORS")
+		w.containsIf(showsErrors, got, "USHER_APP_SHOW_ERRORS=1")
 	}
 }
 
@@ -124,7 +128,7 @@ func TestManualRecommendsOneWriterForAppData(t *testing.T) {
 	w := &testServer{T: t}
 	manual, err := os.ReadFile("../../../docs/reference/apps.md")
 	testkit.OK(w, err)
-	w.has(string(manual), "usher library add app-data --mode folder --one-writer '*'\n", "!omit `--one-writer`")
+	w.contains(string(manual), "usher library add app-data --mode folder --one-writer '*'\n").lacks("omit `--one-writer`")
 }
 
 func FuzzFiles(f *testing.F) {

@@ -21,18 +21,18 @@ func TestNewTabGetsNewVersionWhileOldTabKeepsItsDownloadsAndUploads(t *testing.T
 			first, second := w.socket("ada", "a"), w.socket("ada", "a")
 			w.deploy("a/main", "v2")
 			w.wait(time.Minute)
-			w.has(w.page("ada", "/a/", headers...), "v2")
+			w.contains(w.page("ada", "/a/", headers...), "v2")
 			second.CloseNow()
 			w.wait(time.Minute)
 			w.echo(first)
 			send := func(user, method, path string) string { return w.do(method, path, "a file", headerSession, user) }
-			w.has(w.page("ada", "/a/only/1"), "200 process 1")
-			w.has(send("ada", "POST", "/a/only/1"), `200 process 1 got "a file"`)
-			w.has(send("ada", "POST", "/a/only/2"), `200 process 2 got "a file"`)
-			w.has(send("ada", "PUT", "/a/_stcore/upload_file/only/1"), "200 process 1")
-			w.has(send("ada", "PUT", "/a/only/1"), "400")
-			w.has(send("ada", "POST", "/a/only/3"), "404")
-			w.has(send("bob", "POST", "/a/only/1"), "404")
+			w.contains(w.page("ada", "/a/only/1"), "200 process 1")
+			w.contains(send("ada", "POST", "/a/only/1"), `200 process 1 got "a file"`)
+			w.contains(send("ada", "POST", "/a/only/2"), `200 process 2 got "a file"`)
+			w.contains(send("ada", "PUT", "/a/_stcore/upload_file/only/1"), "200 process 1")
+			w.contains(send("ada", "PUT", "/a/only/1"), "400")
+			w.contains(send("ada", "POST", "/a/only/3"), "404")
+			w.contains(send("bob", "POST", "/a/only/1"), "404")
 			first.CloseNow()
 			w.wait(2 * time.Second)
 			w.equal("processes after the old tab has closed", w.alive.Load(), 1)
@@ -47,9 +47,9 @@ func TestPageWithoutWebSocketGetsNewVersionWhenReloadedOrOpenedAgain(t *testing.
 		w.visit("ada")
 		w.deploy("a/main", "v2")
 		w.wait(time.Minute)
-		w.has(w.page("ben", "/a/"), "v2")
-		w.has(w.page("ada", "/a/", "Referer", "https://apps.example:8443/a/"), "v1")
-		w.has(w.page("ada", "/a/", "Cache-Control", "max-age=0"), "v2")
+		w.contains(w.page("ben", "/a/"), "v2")
+		w.contains(w.page("ada", "/a/", "Referer", "https://apps.example:8443/a/"), "v1")
+		w.contains(w.page("ada", "/a/", "Cache-Control", "max-age=0"), "v2")
 	})
 }
 
@@ -57,12 +57,12 @@ func TestClientsWithoutCookiesAreNotCountedAsUsers(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "stateful")
 		for i := range 170 {
-			w.has(w.get(fmt.Sprint(i), "/a/"), "process 1.")
-			w.has(w.page(fmt.Sprint("page", i), "/a/"), "process 1.")
+			w.contains(w.get(fmt.Sprint(i), "/a/"), "process 1.")
+			w.contains(w.page(fmt.Sprint("page", i), "/a/"), "process 1.")
 		}
 		w.get("7", "/a/")
-		w.has(w.putState("moved", "a", "1"), "204")
-		w.has(w.api("GET", "load", ""), `"processes":1,"users":2`)
+		w.contains(w.putState("moved", "a", "1"), "204")
+		w.contains(w.api("GET", "load", ""), `"processes":1,"users":2`)
 	})
 }
 
@@ -70,22 +70,22 @@ func TestCrashesAreReportedForAnHourOrUntilTheAppIsReplaced(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1")
 		w.get("ada", "/a/crash")
-		w.has(w.api("GET", "documents", ""), `"error":"a process crashed: signal: segmentation fault"`)
+		w.contains(w.api("GET", "documents", ""), `"error":"a process crashed: signal: segmentation fault"`)
 		w.get("bob", "/a/")
 		w.usage.Store(2, meter.Usage{Bytes: 3 << 30})
 		w.wait(59 * time.Minute)
-		w.has(w.api("GET", "documents", ""), "2 processes crashed, the last one: it exceeded its memory limit")
+		w.contains(w.api("GET", "documents", ""), "2 processes crashed, the last one: it exceeded its memory limit")
 		w.wait(2 * time.Minute)
-		w.has(w.api("GET", "documents", ""), "!error")
+		w.lacks(w.api("GET", "documents", ""), "error")
 		for _, replace := range []func(){
 			func() { w.deploy("a/main", "v2") }, func() { w.api("POST", "reload", `{"document": "a", "timeout_seconds": 60}`) },
 		} {
 			w.get("eve", "/a/crash")
 			w.get("eve", "/a/")
-			w.has(w.api("GET", "documents", ""), "a process crashed")
+			w.contains(w.api("GET", "documents", ""), "a process crashed")
 			replace()
 			w.wait(20 * time.Second)
-			w.has(w.api("GET", "documents", ""), "!error")
+			w.lacks(w.api("GET", "documents", ""), "error")
 		}
 	})
 }
@@ -97,7 +97,7 @@ func TestAppLogSurvivesRestartOfEngineButNotRemovalOfApp(t *testing.T) {
 		w.stop()
 		w.open()
 		w.wait(time.Minute)
-		w.has(w.api("GET", "log?document=a", ""), "KeyError", "segmentation fault")
+		w.contains(w.api("GET", "log?document=a", ""), "KeyError", "segmentation fault")
 		testkit.OK(w, os.RemoveAll(filepath.Join(w.o.Dir, "a")))
 		w.wait(time.Minute)
 		left, _ := os.ReadDir(filepath.Join(w.o.StateDir, logsDir))
@@ -126,18 +126,18 @@ func TestReloadTriesAVersionThatHasFailed(t *testing.T) {
 		reload := func() string { return w.api("POST", "reload", `{"document": "a", "timeout_seconds": 60}`) }
 		w.broken.Store(true)
 		w.deploy("a/main", "v1")
-		w.has(w.get("ada", "/a/"), "could not start")
+		w.contains(w.get("ada", "/a/"), "could not start")
 		for range 3 {
-			w.has(reload(), "500", "exit status 1")
+			w.contains(reload(), "500", "exit status 1")
 		}
 		w.api("POST", "unload", `{"document": "a"}`)
-		w.has(reload(), "500", "its next user")
-		w.has(w.get("bob", "/a/"), "could not start")
+		w.contains(reload(), "500", "its next user")
+		w.contains(w.get("bob", "/a/"), "could not start")
 		w.equal("starts", w.starts.Load(), 5)
 		w.broken.Store(false)
-		w.has(reload(), "200", "restarted")
-		w.has(w.page("eve", "/a/"), "200 v1")
-		w.has(w.api("GET", "documents", ""), "!error")
+		w.contains(reload(), "200", "restarted")
+		w.contains(w.page("eve", "/a/"), "200 v1")
+		w.lacks(w.api("GET", "documents", ""), "error")
 	})
 }
 
@@ -191,7 +191,7 @@ func TestOnlyReadOnlyFilesAreSharedAndTheyOutliveTheirVersion(t *testing.T) {
 		w.equal("a shared file of a deleted version", w.get("ada", "/a/file?name=data/x"), "200 rows")
 	})
 	_, err := new(Config).parseSettings([]byte(`read_only: ["a["]`))
-	(&testServer{T: t}).has(fmt.Sprint(err), `read_only: "a[" is not a valid pattern`)
+	(&testServer{T: t}).contains(fmt.Sprint(err), `read_only: "a[" is not a valid pattern`)
 }
 
 func TestFilesKeepTheirTimesAndBrowsersStillNoticeChanges(t *testing.T) {
@@ -200,10 +200,10 @@ func TestFilesKeepTheirTimesAndBrowsersStillNoticeChanges(t *testing.T) {
 		w.deploy("a/main", "v1")
 		_, h := w.exchange("GET", "/a/www", "")
 		w.equal("time and caching", h.Get("Last-Modified")+" "+h.Get("Cache-Control"), at(1e9)+" no-cache")
-		w.has(w.get("ada", "/a/www", "If-Modified-Since", at(1e9)), "304")
+		w.contains(w.get("ada", "/a/www", "If-Modified-Since", at(1e9)), "304")
 		_, h = w.exchange("GET", "/a/unchanged", "", "If-Modified-Since", at(1e9))
 		w.equal("the caching of a 304 without a time", h.Get("Cache-Control"), "no-cache")
-		w.has(w.get("ada", "/a/www", "If-Modified-Since", at(1e9+1)), "200 v1") // as after a rollback
+		w.contains(w.get("ada", "/a/www", "If-Modified-Since", at(1e9+1)), "200 v1") // as after a rollback
 	})
 }
 
@@ -216,23 +216,23 @@ func TestStaticAppServesOnlyItsPublicFilesWithoutAProgram(t *testing.T) {
 			"/a/": "200 v1", "/a/index.html": "200 v1", "/a/x%20y?q": "307 /a/x%20y/?q", "/a/x%20y/": "200 below", "/c/": "200 report",
 			"/a/data/a.csv": "200 1,2", "/b/": "502",
 		} {
-			w.has(path+" "+w.get("ada", path), path+" "+want)
+			w.contains(path+" "+w.get("ada", path), path+" "+want)
 		}
 		for _, name := range strings.Fields(`usher-app.yaml USHER-APP.YAML usher-app.yaml/ ./usher-app.yaml /usher-app.yaml .env %2eenv data data/
 			data/.hidden/a data/Usher-App.yaml ../_shared/a ..%2f_shared/a missing`) {
-			w.has(name+w.get("ada", "/a/"+name), "404", "!secret", "!kind")
+			w.contains(name+w.get("ada", "/a/"+name), "404").lacks("secret", "kind")
 		}
-		w.has(w.do("POST", "/a/", ""), "405")
-		w.has(w.get("ada", "/a/data/a.csv", "Range", "bytes=2-"), "206 2")
+		w.contains(w.do("POST", "/a/", ""), "405")
+		w.contains(w.get("ada", "/a/data/a.csv", "Range", "bytes=2-"), "206 2")
 		_, h := w.exchange("GET", "/a/", "")
-		w.has(w.get("ada", "/a/", "If-None-Match", h.Get("Etag")), "304")
-		w.has(w.api("GET", "sessions", ""), "200")
+		w.contains(w.get("ada", "/a/", "If-None-Match", h.Get("Etag")), "304")
+		w.contains(w.api("GET", "sessions", ""), "200")
 
 		w.visit("ada")
 		w.deploy("a/index.html", "v2")
 		w.wait(time.Minute)
-		w.has(w.get("ada", "/a/"), "200 v1")
-		w.has(w.page("ada", "/a/", "If-None-Match", h.Get("Etag")), "200 v2")
+		w.contains(w.get("ada", "/a/"), "200 v1")
+		w.contains(w.page("ada", "/a/", "If-None-Match", h.Get("Etag")), "200 v2")
 		w.equal("programs started", w.starts.Load(), 0)
 	})
 }

@@ -61,7 +61,7 @@ func TestDeploymentDetectsAppsAsPeopleWriteThemAndOnlyItsRecordPublishesThem(t *
 		w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 		folder, files := folderOf(tt[1:]...)
 		r, err := Describe(folder, files, nil)
-		w.has(fmt.Sprintln(r.Kind, r.File, err), tt[0])
+		w.contains(fmt.Sprintln(r.Kind, r.File, err), tt[0])
 		w.equal("whether "+tt[0]+" needs a confirmation", r.Unconfirmed, tt[0] == "static index.html")
 		testkit.OK(t, os.CopyFS(w.o.Dir, folder))
 		if s, err := c.inspect(w.o.Dir); err == nil {
@@ -91,23 +91,24 @@ func TestProcessGetsTheAppsEmptyDirectories(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one", "a/"+RecordFile, `{"directories": ["../outside", "responses/new"]}`)
 		w.get("ada", "/a/write?name=responses/new/a")
-		w.has(w.get("ada", "/a/file?name=responses/new/a"), "written")
-		w.has(w.api("GET", "log?document=a", ""), "cannot create an empty directory")
+		w.contains(w.get("ada", "/a/file?name=responses/new/a"), "written")
+		w.contains(w.api("GET", "log?document=a", ""), "cannot create an empty directory")
 	})
 }
 
 func TestDeploymentNamesFilesThatHaveNoEffectOrMayBePrivate(t *testing.T) {
 	w := &testServer{T: t}
-	w.has(fmt.Sprint(Warnings(folderOf("pyproject.toml", "dependencies = []", "environment.yml", "", ".python-version", "",
+	w.contains(fmt.Sprint(Warnings(folderOf("pyproject.toml", "dependencies = []", "environment.yml", "", ".python-version", "",
 		".env", "", ".gitignore", "raw/", "raw/a.csv", "", "app.py", ""))),
-		"in pyproject.toml are not", "in environment.yml are not", ".python-version has no", "node: .env, raw/a.csv;", "!app.py")
-	w.has(fmt.Sprint(Warnings(folderOf("index.html", "", "data/Credentials.json", ""))),
+		"in pyproject.toml are not", "in environment.yml are not", ".python-version has no", "node: .env, raw/a.csv;").lacks("app.py")
+	w.contains(fmt.Sprint(Warnings(folderOf("index.html", "", "data/Credentials.json", ""))),
 		"node: data/Credentials.json; a static app also serves")
-	for text, want := range map[string]string{"\ufeff{}": "not valid JSON", `{"a": 1,}`: "not valid JSON", "{}": "!manifest"} {
-		w.has(fmt.Sprint(Warnings(folderOf("manifest.json", text))), want)
+	for _, text := range []string{"\ufeff{}", `{"a": 1,}`} {
+		w.contains(fmt.Sprint(Warnings(folderOf("manifest.json", text))), "not valid JSON")
 	}
+	w.lacks(fmt.Sprint(Warnings(folderOf("manifest.json", "{}"))), "manifest")
 	const manifest = `{"packages": {"shiny": {}, "DT": {}}}`
-	w.has(fmt.Sprint(Warnings(folderOf("manifest.json", manifest))), "are not installed (DT, shiny)")
+	w.contains(fmt.Sprint(Warnings(folderOf("manifest.json", manifest))), "are not installed (DT, shiny)")
 	w.equal("the warnings with a lock file", Warnings(folderOf("manifest.json", manifest, renvLock, "")), "[]")
 	w.equal("the warnings", Warnings(folderOf("pyproject.toml", "dependencies = []", uvLock, "")), "[]")
 }

@@ -29,12 +29,12 @@ func TestAppWithDataServesUntilItsJobHasFinished(t *testing.T) {
 				replace(w)
 
 				w.wait(100 * time.Second)
-				w.has(w.page("ben", "/a/"), "one in process 1.")
+				w.contains(w.page("ben", "/a/"), "one in process 1.")
 				w.echo(c)
 
 				w.wait(30 * time.Second)
-				w.has(w.page("ben", "/a/"), "in process 2.")
-				w.has(w.appLog(), "!still working")
+				w.contains(w.page("ben", "/a/"), "in process 2.")
+				w.lacks(w.appLog(), "still working")
 				w.equal("starts beside another process", w.overlaps.Load(), 0)
 			})
 		})
@@ -52,14 +52,14 @@ func TestEndlessJobHoldsRequestsOnlyInTheLastMinute(t *testing.T) {
 				replace(w)
 
 				w.wait(serveFor - 5*time.Second)
-				w.has(w.page("ben", "/a/"), "one in process 1.")
+				w.contains(w.page("ben", "/a/"), "one in process 1.")
 				w.wait(10 * time.Second)
-				w.has(w.page("ben", "/a/"), "503")
+				w.contains(w.page("ben", "/a/"), "503")
 				w.echo(c)
 
 				w.wait(busyGrace - exitGrace - serveFor + fakeStart)
-				w.has(w.page("ben", "/a/"), "in process 2.")
-				w.has(w.api("GET", "documents", ""), "still working")
+				w.contains(w.page("ben", "/a/"), "in process 2.")
+				w.contains(w.api("GET", "documents", ""), "still working")
 			})
 		})
 	}
@@ -95,11 +95,11 @@ func TestRequestInProgressHoldsOthersUntilItBecomesAJob(t *testing.T) {
 		go w.get("ada", "/a/save?for=20s")
 		w.deploy("a/main", "two")
 		w.wait(5 * time.Second)
-		w.has(w.page("ben", "/a/"), "503")
+		w.contains(w.page("ben", "/a/"), "503")
 
 		w.reportWork(1, time.Minute)
 		w.wait(30 * time.Second)
-		w.has(w.page("ben", "/a/"), "one in process 1.")
+		w.contains(w.page("ben", "/a/"), "one in process 1.")
 	})
 }
 
@@ -109,8 +109,8 @@ func TestAppWithDataDeliversTheResultOfAGradioCall(t *testing.T) {
 		w.post("program", "/a/gradio_api/call/save")
 		w.replace("two")
 
-		w.has(w.get("program", "/a/gradio_api/call/save/1"), "one in process 1.")
-		w.has(w.post("program", "/a/gradio_api/call/save"), "two in process 2.")
+		w.contains(w.get("program", "/a/gradio_api/call/save/1"), "one in process 1.")
+		w.contains(w.post("program", "/a/gradio_api/call/save"), "two in process 2.")
 	})
 }
 
@@ -125,10 +125,10 @@ func TestAppWithDataFinishesAStreamedSave(t *testing.T) {
 				w.wait(time.Second)
 				replace(w)
 
-				w.has(w.page("ben", "/a/"), "one in process 1.")
-				w.has(<-saved, "all rows are saved")
+				w.contains(w.page("ben", "/a/"), "one in process 1.")
+				w.contains(<-saved, "all rows are saved")
 				w.wait(30 * time.Second)
-				w.has(w.page("ben", "/a/"), "in process 2.")
+				w.contains(w.page("ben", "/a/"), "in process 2.")
 			})
 		})
 	}
@@ -142,7 +142,7 @@ func TestAppWithDataFinishesADownloadOfKnownLength(t *testing.T) {
 		w.wait(time.Second)
 		w.deploy("a/main", "two")
 
-		w.has(<-downloaded, "all rows are saved")
+		w.contains(<-downloaded, "all rows are saved")
 	})
 }
 
@@ -155,10 +155,10 @@ func TestAppWithDataLetsAClientPollForTheResultOfItsJob(t *testing.T) {
 
 		for range 2 {
 			w.wait(14 * time.Second)
-			w.has(w.get("program", "/a/"), "one in process 1.")
+			w.contains(w.get("program", "/a/"), "one in process 1.")
 		}
 		w.wait(pollGrace)
-		w.has(w.get("program", "/a/"), "two in process 2.")
+		w.contains(w.get("program", "/a/"), "two in process 2.")
 	})
 }
 
@@ -170,8 +170,8 @@ func TestMemoryLimitEndsTheWaitForRest(t *testing.T) {
 		w.usage.Store(1, meter.Usage{Bytes: 3 << 30})
 
 		w.wait(2*time.Second + fakeStart)
-		w.has(w.page("ben", "/a/"), "two in process 2.")
-		w.has(w.appLog(), "the wait has ended, because it exceeded its memory limit", "still working")
+		w.contains(w.page("ben", "/a/"), "two in process 2.")
+		w.contains(w.appLog(), "the wait has ended, because it exceeded its memory limit", "still working")
 	})
 }
 
@@ -183,17 +183,17 @@ func TestAgentsStopWaitsForAJobAndForHeldRequests(t *testing.T) {
 		w.startSingle("one")
 		c := w.socket("ada", "a")
 		w.reportWork(1, 10*time.Second)
-		w.has(stop(true), "serving")
-		w.has(w.page("ben", "/a/"), "process 1.")
+		w.contains(stop(true), "serving")
+		w.contains(w.page("ben", "/a/"), "process 1.")
 
 		w.wait(11 * time.Second)
-		w.has(stop(false), "waiting")
+		w.contains(stop(false), "waiting")
 		w.wait(5 * time.Second)
 		w.echo(c)
 
-		w.has(stop(true), "waiting")
+		w.contains(stop(true), "waiting")
 		w.wait(time.Second)
-		w.has(stop(true), "done")
+		w.contains(stop(true), "done")
 		w.equal("running processes", w.alive.Load(), 0)
 	})
 }

@@ -67,7 +67,7 @@ func processCauses() []processCause {
 }
 
 func (w *scriptServer) putSecret(fields string) {
-	w.has(w.api("PUT", "secrets", `{"tag":"t","apps":{"a":{`+fields+`}}}`), "204")
+	w.contains(w.api("PUT", "secrets", `{"tag":"t","apps":{"a":{`+fields+`}}}`), "204")
 }
 
 // change deploys other code, and gives it output if it needs some.
@@ -122,7 +122,7 @@ func (w *scriptServer) start(settings string, hasData bool) {
 	if strings.Contains(settings, "refresh") {
 		w.produce("first")
 	}
-	w.has(w.get("program", "/a/"), "in process 1.")
+	w.contains(w.get("program", "/a/"), "in process 1.")
 }
 
 func checkNoUser(w *scriptServer, c processCause) string {
@@ -177,7 +177,7 @@ func checkLive(w *scriptServer, c processCause) string {
 	w.wait(2 * fakeStart)
 	w.produce("second")
 	w.equal("the data of a new user", w.dataOf("new"), "200 second")
-	w.has(w.api("GET", "versions", ""), `"outdated":true`)
+	w.contains(w.api("GET", "versions", ""), `"outdated":true`)
 	if w.dataOf("u") != "200 second" {
 		return frozen
 	}
@@ -190,7 +190,7 @@ func checkIncremental(w *scriptServer, c processCause) string {
 	w.wait(2 * time.Minute)
 	w.usage.Clear()
 
-	w.has(w.refresh(writes("output/y", "more")), "succeeded")
+	w.contains(w.refresh(writes("output/y", "more")), "succeeded")
 	w.wait(10 * time.Second)
 	if w.dataOf("new") != "200 first" {
 		return "starts over"

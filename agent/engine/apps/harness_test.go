@@ -314,13 +314,39 @@ func (w *testServer) equal(what string, got, want any) {
 	}
 }
 
-// has checks that got contains each part. A part that begins with "!" must be absent instead.
-func (w *testServer) has(got string, parts ...string) {
+// contains checks that got contains each part.
+func (w *testServer) contains(got string, parts ...string) checkedText {
 	w.Helper()
 	for _, part := range parts {
-		if text, absent := strings.CutPrefix(part, "!"); strings.Contains(got, text) == absent {
-			w.Errorf("got %.1500q, want it to contain %q: %t", got, text, !absent)
-		}
+		w.containsIf(true, got, part)
+	}
+	return checkedText{w, got}
+}
+
+// checkedText allows further checks of the text that contains has checked.
+type checkedText struct {
+	w    *testServer
+	text string
+}
+
+func (c checkedText) lacks(parts ...string) {
+	c.w.Helper()
+	c.w.lacks(c.text, parts...)
+}
+
+// lacks checks that got contains none of the parts.
+func (w *testServer) lacks(got string, parts ...string) {
+	w.Helper()
+	for _, part := range parts {
+		w.containsIf(false, got, part)
+	}
+}
+
+// containsIf checks that got contains part if want is true, and otherwise that it does not.
+func (w *testServer) containsIf(want bool, got, part string) {
+	w.Helper()
+	if strings.Contains(got, part) != want {
+		w.Errorf("got %.1500q, want it to contain %q: %t", got, part, want)
 	}
 }
 

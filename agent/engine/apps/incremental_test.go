@@ -29,12 +29,12 @@ func appends(row string, result error) func(context.Context, string, io.Writer) 
 func TestIncrementalRunContinuesTheLastPublishedOutput(t *testing.T) {
 	withScriptServer(t, func(w *scriptServer) {
 		w.deploy("a/"+settingsFile, incrementalReport, "a/r.py", "code")
-		w.has(w.refresh(appends("first;", nil)), "starts with an empty output/", "succeeded")
-		w.has(w.refresh(appends("failed;", errors.New("exit status 1"))), "starting with the output of 2000-01-01T", "r.py failed")
+		w.contains(w.refresh(appends("first;", nil)), "starts with an empty output/", "succeeded")
+		w.contains(w.refresh(appends("failed;", errors.New("exit status 1"))), "starting with the output of 2000-01-01T", "r.py failed")
 
 		w.deploy("a/r.py", "other code")
 		w.restart()
-		w.has(w.refresh(appends("second;", nil)), "succeeded", "!discarded")
+		w.contains(w.refresh(appends("second;", nil)), "succeeded").lacks("discarded")
 		w.wait(time.Minute)
 		w.equal("the history", w.page("u", "/a/"), "200 first;second;")
 
@@ -59,11 +59,11 @@ func TestIncrementalRunFailsWithoutThePublishedOutput(t *testing.T) {
 
 		for _, archive := range []string{earlier, strings.Replace(last, "second", "sec0nd", 1), last[:1024], ""} {
 			w.deploy("a/"+fsm.OutputFile, archive)
-			w.has(w.refresh(unexpected), "permanent=false", "is damaged, or is not the published one")
+			w.contains(w.refresh(unexpected), "permanent=false", "is damaged, or is not the published one")
 		}
 
 		testkit.OK(w, os.Remove(name))
-		w.has(w.refresh(unexpected), "permanent=false", "this node lacks "+fsm.OutputFile)
+		w.contains(w.refresh(unexpected), "permanent=false", "this node lacks "+fsm.OutputFile)
 	})
 }
 

@@ -243,7 +243,7 @@ func TestIsolationRefusesFilesThatEveryAppCouldRead(t *testing.T) {
 	for _, o := range []Options{{Dir: "/opt/apps"}, {StateDir: "/usr/local/state"}, {SecretFile: "/etc/engine.secret"}} {
 		s := &Server{o: o}
 		s.o.Config, s.o.system = &Config{Isolate: true, Data: "/srv/data"}, &olderKernel{abi: sandbox.ABIFiles}
-		(&testServer{T: t}).has(fmt.Sprint(s.prepareIsolation()), "cannot hide "+o.Dir+o.StateDir+o.SecretFile)
+		(&testServer{T: t}).contains(fmt.Sprint(s.prepareIsolation()), "cannot hide "+o.Dir+o.StateDir+o.SecretFile)
 	}
 }
 
@@ -256,11 +256,11 @@ type kernelWithUser struct {
 func (k *kernelWithUser) userID() int { return k.id }
 
 func TestIsolationIsReportedAsIncompleteForRoot(t *testing.T) {
-	for id, want := range map[int]string{0: "services", 1<<31 - 2: "!services"} {
+	for id, isRoot := range map[int]bool{0: true, 1<<31 - 2: false} {
 		s := &Server{o: Options{Dir: "/z/apps", StateDir: "/x/state", Config: &Config{Isolate: true}}}
 		s.o.system = &kernelWithUser{olderKernel{abi: sandbox.ABISockets}, id}
 		testkit.OK(t, s.prepareIsolation())
-		(&testServer{T: t}).has(s.isolation.String(), want)
+		(&testServer{T: t}).containsIf(isRoot, s.isolation.String(), "services")
 	}
 }
 
@@ -268,7 +268,7 @@ func TestAccessCannotExposeTheEnginesStateOrSecret(t *testing.T) {
 	for dir, want := range map[string]string{"/x": "/x contains /x/state", "/y": "/y contains /y/secret", "/z": "<nil>"} {
 		s := &Server{o: Options{Dir: "/z/apps", StateDir: "/x/state", SecretFile: "/y/secret", system: &olderKernel{abi: sandbox.ABIFiles}}}
 		s.o.Config = &Config{Isolate: true, Access: map[string]access{"a": {Read: []string{dir}}}}
-		(&testServer{T: t}).has(fmt.Sprint(s.prepareIsolation()), want)
+		(&testServer{T: t}).contains(fmt.Sprint(s.prepareIsolation()), want)
 	}
 }
 
@@ -321,22 +321,22 @@ func TestMissingRulesAreNamedWithWhatTheyNeed(t *testing.T) {
 		"files; missing: truncation (needs Linux 6.2), ports (needs Linux 6.7), signals (needs Linux 6.12), sockets (needs Linux 7.1)")
 	w.equal("a new kernel", c.describeIsolation(10, nil, usual), "files, truncation, ports, signals, sockets")
 	w.equal("Windows", c.describeIsolation(0, errors.New("needs Linux"), ports{}), "no rules; missing: all (needs Linux)")
-	w.has(c.describeIsolation(10, nil, ports{1024, 65535}).String(), "missing: ports (needs a range of ports outside")
+	w.contains(c.describeIsolation(10, nil, ports{1024, 65535}).String(), "missing: ports (needs a range of ports outside")
 }
 
 func TestIsolatedProcessKeepsItsPortUntilItHasExited(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
-		w.has(w.api("GET", "load", ""), `"isolation":{"on":false}`)
+		w.contains(w.api("GET", "load", ""), `"isolation":{"on":false}`)
 		w.stop()
 		w.o.Config.Isolate, w.o.Config.Ports = true, ports{2000, 2000}
 		w.open()
-		w.has(w.api("GET", "load", ""), `"isolation":{"on":true,"rules":["files",`)
+		w.contains(w.api("GET", "load", ""), `"isolation":{"on":true,"rules":["files",`)
 		w.deploy("a/main", "stops slowly", "b/main", "v1")
-		w.has(w.get("ada", "/a/"), "200")
+		w.contains(w.get("ada", "/a/"), "200")
 		w.api("POST", "unload", `{"document": "a"}`)
-		w.has(w.get("ada", "/b/")+w.api("GET", "documents", ""), "no port from 2000 to 2000 is free")
+		w.contains(w.get("ada", "/b/")+w.api("GET", "documents", ""), "no port from 2000 to 2000 is free")
 		w.wait(2 * time.Minute)
-		w.has(w.get("ada", "/b/"), "200 v1")
+		w.contains(w.get("ada", "/b/"), "200 v1")
 	})
 }
 
@@ -352,10 +352,10 @@ func TestAppCannotRaiseTheNodesCeilings(t *testing.T) {
 		w.equal("processes without users", w.alive.Load(), 0)
 		together(5, func(user string) string { return w.get(user, "/a/") })
 		w.equal("processes for five users", w.alive.Load(), 2)
-		w.has(w.api("GET", "log?document=a", ""), "ceilings lower the app's settings to memory=1024MiB max_processes=2 keep=0")
+		w.contains(w.api("GET", "log?document=a", ""), "ceilings lower the app's settings to memory=1024MiB max_processes=2 keep=0")
 		w.usage.Store(1, meter.Usage{Bytes: 1<<30 + 1})
 		w.wait(2 * time.Second)
-		w.has(w.api("GET", "log?document=a", ""), "limit of 1024 MiB; raise ceilings.memory")
+		w.contains(w.api("GET", "log?document=a", ""), "limit of 1024 MiB; raise ceilings.memory")
 	})
 }
 
@@ -365,7 +365,7 @@ func TestInvalidIsolationKeysAreRejected(t *testing.T) {
 		`access: {"[": {}}`: "pattern", "ceilings: {max_processes: 0}": "at least 1", "ceilings: {keep: -1}": "at least 0",
 	} {
 		_, err := ParseConfig([]byte(text))
-		(&testServer{T: t}).has(fmt.Sprint(err), want)
+		(&testServer{T: t}).contains(fmt.Sprint(err), want)
 	}
 }
 
@@ -396,7 +396,7 @@ pool.join()
 			defer func() { t.Log(s.apps["a"].log.last(50)) }()
 			address := fmt.Sprintf("http://127.0.0.1:%d/a/", w.o.Port)
 			if name != "streamlit" {
-				w.has(get("/a/"+w.bookmark(address, "Ada")), `value="Ada"`)
+				w.contains(get("/a/"+w.bookmark(address, "Ada")), `value="Ada"`)
 				return
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // The timeout keeps the test from hanging.

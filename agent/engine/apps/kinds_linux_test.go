@@ -71,8 +71,8 @@ func TestRealAppOfEachKindWorksInChromiumAndHidesItsErrors(t *testing.T) {
 			r := openRealApp(t, os.DirFS("testdata/kinds/"+tt.kind))
 			old := r.openTab("clicks=0", "Add")
 			r.act(old, addButton+".click()", "clicks=1", tt.hidden)
-			r.has(r.eval(old, pageText), "!PASSWORD")
-			r.has(r.documents(), "!refused")
+			r.lacks(r.eval(old, pageText), "PASSWORD")
+			r.lacks(r.documents(), "refused")
 			if !tt.tabs {
 				return
 			}

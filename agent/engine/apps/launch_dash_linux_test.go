@@ -45,7 +45,7 @@ def click(n: int) -> str:
 `)
 	tab := r.openTab("Add")
 	r.act(tab, addButton+".click()", "result: ")
-	r.has(r.eval(tab, pageText), "result: 2")
+	r.contains(r.eval(tab, pageText), "result: 2")
 }
 
 func TestRealBackgroundCallbackOfDashIsAJob(t *testing.T) {
@@ -66,7 +66,7 @@ def click(_: int) -> str:
 `)
 	tab := r.openTab("Add")
 	r.act(tab, addButton+".click()", "result: ")
-	r.has(r.eval(tab, pageText), "result: reported")
+	r.contains(r.eval(tab, pageText), "result: reported")
 
 	for began := time.Now(); r.onlyProcess().reportsWork(); time.Sleep(100 * time.Millisecond) {
 		if time.Since(began) > time.Minute { // The limit keeps the test from hanging.

@@ -29,7 +29,7 @@ func withOpenPage(t *testing.T, settings string, test func(w *scriptServer)) {
 // produce makes a run that writes a text into output/x, and waits until its output has been tried.
 func (w *scriptServer) produce(text string) {
 	w.Helper()
-	w.has(w.refresh(writes("output/x", text)), "succeeded")
+	w.contains(w.refresh(writes("output/x", text)), "succeeded")
 	w.wait(10 * time.Second)
 }
 
@@ -55,11 +55,11 @@ func TestLiveProcessGetsEachOutputAndStaysCurrent(t *testing.T) {
 					w.equal("the data of the open page", w.dataOf("u"), fmt.Sprint("200 ", run))
 				}
 				w.equal("a file of an earlier output", w.get("u", "/a/file?name=output/gone"), "200 ")
-				w.has(w.page("new", "/a/"), "in process 1.")
+				w.contains(w.page("new", "/a/"), "in process 1.")
 				w.equal("the running processes", w.alive.Load(), 1)
 
 				_, newest, _ := strings.Cut(w.api("GET", "documents", ""), `"data":`)
-				w.has(w.api("GET", "versions", ""), `"data":`+newest[:20], "!outdated")
+				w.contains(w.api("GET", "versions", ""), `"data":`+newest[:20]).lacks("outdated")
 
 				left, _ := filepath.Glob(filepath.Join(w.firstCopy(), "output-*"))
 				w.equal("at most the present and the previous output are kept", len(left) <= 3, true)
@@ -123,7 +123,7 @@ func TestProcessThatKeepsAnUnchangedFileOpenStaysCurrent(t *testing.T) {
 			w.refresh(writes("output/x", "first", "output/y", fmt.Sprint(run)))
 			w.wait(10 * time.Second)
 		}
-		w.has(w.page("new", "/a/"), "in process 1.")
+		w.contains(w.page("new", "/a/"), "in process 1.")
 		w.equal("the file that changes", w.get("new", "/a/file?name=output/y"), "200 2")
 	})
 }
@@ -154,7 +154,7 @@ func TestProcessThatCannotGetLiveOutputBecomesOutdated(t *testing.T) {
 		w.produce("second")
 
 		w.equal("the data of a new user", w.dataOf("new"), "200 second")
-		w.has(w.api("GET", "versions", ""), `"outdated":true`)
-		w.has(w.appLog(), "its open pages keep their data: exchange output/")
+		w.contains(w.api("GET", "versions", ""), `"outdated":true`)
+		w.contains(w.appLog(), "its open pages keep their data: exchange output/")
 	})
 }

@@ -97,7 +97,7 @@ func TestEngineReturnsTheLinesBeforeATime(t *testing.T) {
 
 		var last engine.DocumentLog
 		testkit.OK(w, json.Unmarshal([]byte(strings.TrimPrefix(w.api("GET", "log?document=a&lines=1", ""), "200 ")), &last))
-		w.has(last.Lines[0].Text, "harmless")
-		w.has(w.api("GET", "log?document=a&before="+last.Lines[0].Time.Format(time.RFC3339Nano), ""), "starting version", "!harmless")
+		w.contains(last.Lines[0].Text, "harmless")
+		w.contains(w.api("GET", "log?document=a&before="+last.Lines[0].Time.Format(time.RFC3339Nano), ""), "starting version").lacks("harmless")
 	})
 }

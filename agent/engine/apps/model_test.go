@@ -45,7 +45,7 @@ func TestEngineRecoversFromAnyMixOfDeploymentsAndFailures(t *testing.T) {
 				w.write("a/"+settingsFile, "{idle_timeout: 1m, start_timeout: 20s, max_processes: 1}")
 			}
 			w.deploy("a/main", "good 0")
-			w.has(w.get("first", "/a/"), "good 0")
+			w.contains(w.get("first", "/a/"), "good 0")
 			newest, s := "good 0", story{w.T, time.Now()}
 			for step := 1; step <= 20; step++ {
 				newest = w.randomStep(r, s, step, newest)
@@ -56,9 +56,9 @@ func TestEngineRecoversFromAnyMixOfDeploymentsAndFailures(t *testing.T) {
 			w.wait(6 * time.Minute) // the longest pause between two attempts
 			if got := w.get("last", "/a/"); strings.HasPrefix(newest, "good") {
 				w.wait(10 * time.Second)
-				w.has(w.get("later", "/a/"), "200 "+newest+" in")
+				w.contains(w.get("later", "/a/"), "200 "+newest+" in")
 			} else {
-				w.has(got, "200 good")
+				w.contains(got, "200 good")
 			}
 			if single {
 				w.equal("starts beside another process", w.overlaps.Load(), 0)
@@ -104,13 +104,13 @@ func (w *testServer) randomStep(r *rand.Rand, s story, step int, newest string) 
 func TestVersionThatFailedOnceServesAgainAfterABrokenDeployment(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one")
-		w.has(w.get("ada", "/a/"), "one in")
+		w.contains(w.get("ada", "/a/"), "one in")
 		w.wait(20 * time.Minute)
 		w.broken.Store(true)
-		w.has(w.get("ben", "/a/"), "502")
+		w.contains(w.get("ben", "/a/"), "502")
 		w.broken.Store(false)
 		w.wait(20 * time.Minute)
 		w.deploy("a/main", "exits")
-		w.has(w.get("cleo", "/a/"), "200 one in")
+		w.contains(w.get("cleo", "/a/"), "200 one in")
 	})
 }

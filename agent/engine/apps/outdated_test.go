@@ -61,9 +61,9 @@ func TestClientWithoutAPageGetsTheNewProcessAtItsNextCall(t *testing.T) {
 				w.get("moved here", "/a/data")
 
 				change(w)
-				w.has(w.get("program", "/a/"), "process 2.")
+				w.contains(w.get("program", "/a/"), "process 2.")
 				for _, user := range []string{"ada", "ben", "moved here"} {
-					w.has(user+": "+w.get(user, "/a/data"), "process 1.")
+					w.contains(user+": "+w.get(user, "/a/data"), "process 1.")
 				}
 			})
 		})
@@ -80,8 +80,8 @@ func TestFormKeepsItsProcessThroughRedirectsUntilAReload(t *testing.T) {
 		headers := []string{headerSession, "ada", "Accept", "text/html", "Referer", "https://apps.example/a/", "Cache-Control", "max-age=0"}
 		w.do("POST", "/a/redirect?to=next", "", headers...)
 		w.do("GET", "/a/redirect?to=last", "", headers...)
-		w.has(w.do("GET", "/a/last", "", headers...), "one in process 1.")
-		w.has(w.do("GET", "/a/last", "", headers...), "two in process 2.")
+		w.contains(w.do("GET", "/a/last", "", headers...), "one in process 1.")
+		w.contains(w.do("GET", "/a/last", "", headers...), "two in process 2.")
 	})
 }
 
@@ -94,9 +94,9 @@ func TestClientStaysWhileItMayBePollingAJob(t *testing.T) {
 			w.replace("two")
 
 			w.wait(stays - 15*time.Second)
-			w.has(w.get("program", "/a/"), "process 1.")
+			w.contains(w.get("program", "/a/"), "process 1.")
 			w.wait(15 * time.Second)
-			w.has(w.get("program", "/a/"), "process 2.")
+			w.contains(w.get("program", "/a/"), "process 2.")
 		})
 	}
 }
@@ -121,9 +121,9 @@ func TestCallOfGradioFinishesWhereItBegan(t *testing.T) {
 				w.replace("two")
 
 				for _, step := range steps[1:] {
-					w.has(call(step), "process 1.")
+					w.contains(call(step), "process 1.")
 				}
-				w.has(call(steps[0]), "process 2.")
+				w.contains(call(steps[0]), "process 2.")
 			})
 		})
 	}
@@ -132,11 +132,11 @@ func TestCallOfGradioFinishesWhereItBegan(t *testing.T) {
 func TestOnlyNewDataStopsAProcessAtItsFirstRest(t *testing.T) {
 	for cause, test := range map[string]struct {
 		change func(w *testServer)
-		stops  string
+		stops  bool
 	}{
-		"deployment": {func(w *testServer) { w.deploy("a/main", "two") }, "![1] usher: stopped"},
-		"secret":     {func(w *testServer) { w.giveSecret("new") }, "![1] usher: stopped"},
-		"reload":     {func(w *testServer) { w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`) }, "[1] usher: stopped"},
+		"deployment": {func(w *testServer) { w.deploy("a/main", "two") }, false},
+		"secret":     {func(w *testServer) { w.giveSecret("new") }, false},
+		"reload":     {func(w *testServer) { w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`) }, true},
 	} {
 		t.Run(cause, func(t *testing.T) {
 			withTestServer(t, func(w *testServer) {
@@ -150,10 +150,10 @@ func TestOnlyNewDataStopsAProcessAtItsFirstRest(t *testing.T) {
 					w.usage.Store(1, meter.Usage{Seconds: 0.4 * float64(i+1)})
 					w.wait(5 * time.Second)
 				}
-				w.has(w.appLog(), test.stops)
+				w.containsIf(test.stops, w.appLog(), "[1] usher: stopped")
 
 				w.wait(computingFor)
-				w.has(w.appLog(), "[1] usher: stopped", "!still working")
+				w.contains(w.appLog(), "[1] usher: stopped").lacks("still working")
 			})
 		})
 	}
@@ -174,13 +174,13 @@ func TestDeploymentKeepsAProcessWhileItsClientsUseTheApp(t *testing.T) {
 
 				for time.Since(began) < test.keeps-20*time.Second {
 					if time.Since(began) < test.polls {
-						w.has(w.get("program", "/a/"), "process 2.")
+						w.contains(w.get("program", "/a/"), "process 2.")
 					}
 					w.wait(5 * time.Second)
 				}
-				w.has(w.appLog(), "![1] usher: stopped")
+				w.lacks(w.appLog(), "[1] usher: stopped")
 				w.wait(30 * time.Second)
-				w.has(w.appLog(), "[1] usher: stopped")
+				w.contains(w.appLog(), "[1] usher: stopped")
 			})
 		})
 	}
@@ -196,10 +196,10 @@ func TestClientWithAnEventStreamKeepsItsProcessForAWhile(t *testing.T) {
 		w.equal("programs on older versions", w.trial("a", "1").OlderClients, 1)
 
 		w.wait(clientLimit - 15*time.Second)
-		w.has(w.get("program", "/a/"), "process 1.")
-		w.has(w.get("other", "/a/"), "process 2.")
+		w.contains(w.get("program", "/a/"), "process 1.")
+		w.contains(w.get("other", "/a/"), "process 2.")
 		w.wait(20 * time.Second)
-		w.has(w.get("program", "/a/"), "process 2.")
+		w.contains(w.get("program", "/a/"), "process 2.")
 	})
 }
 
@@ -213,7 +213,7 @@ func TestRestingProcessWithoutPagesEndsFirstAtTheLimit(t *testing.T) {
 		}
 
 		w.wait(2 * time.Second)
-		w.has(w.appLog(), "![1] usher: stopped", "[2] usher: stopped", "open pages that end with it: 0", "![3] usher: stopped")
+		w.contains(w.appLog(), "[2] usher: stopped", "open pages that end with it: 0").lacks("[1] usher: stopped", "[3] usher: stopped")
 	})
 }
 
@@ -231,9 +231,9 @@ func TestJobInTheBackgroundKeepsAProcessWithoutData(t *testing.T) {
 				stop(w)
 
 				w.wait(9 * time.Minute)
-				w.has(w.appLog(), "![1] usher: stopped", "![1] usher: waiting")
+				w.lacks(w.appLog(), "[1] usher: stopped", "[1] usher: waiting")
 				w.wait(2 * time.Minute)
-				w.has(w.appLog(), "[1] usher: stopped", "!still working")
+				w.contains(w.appLog(), "[1] usher: stopped").lacks("still working")
 			})
 		})
 	}
@@ -248,7 +248,7 @@ func TestQuickDeploymentsWithoutVisitorsRaiseNoWarning(t *testing.T) {
 		w.try("a", "2")
 
 		w.wait(time.Minute)
-		w.has(w.api("GET", "documents", ""), "!still working")
+		w.lacks(w.api("GET", "documents", ""), "still working")
 	})
 }
 
@@ -259,7 +259,7 @@ func TestKillOfAProcessWithoutDataIsReported(t *testing.T) {
 		w.replace("two")
 
 		w.wait(exitGrace + 5*time.Second)
-		w.has(w.api("GET", "documents", ""), "was killed")
+		w.contains(w.api("GET", "documents", ""), "was killed")
 	})
 }
 
@@ -271,14 +271,14 @@ func TestOldestPagesEndBeyondTheLimitOnOutdatedProcesses(t *testing.T) {
 			w.try("a", strconv.Itoa(i))
 		}
 		w.wait(2 * time.Second)
-		w.has(w.appLog(), "!stopped")
+		w.lacks(w.appLog(), "stopped")
 
 		w.socket("ada", "a")
 		go w.get("user0", "/a/save?for=1h")
 		w.try("a", "last")
 		w.wait(2 * time.Second)
-		w.has(w.appLog(), "[1] usher: stopped", "has more than 16 outdated processes; open pages that end with it: 1", "![2] usher: stopped")
-		w.has(w.api("GET", "documents", ""), "still working")
+		w.contains(w.appLog(), "[1] usher: stopped", "has more than 16 outdated processes; open pages that end with it: 1").lacks("[2] usher: stopped")
+		w.contains(w.api("GET", "documents", ""), "still working")
 	})
 }
 

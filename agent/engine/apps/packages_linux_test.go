@@ -194,17 +194,17 @@ wheels = [{ filename = "toy-3.0-py3-none-any.whl", hash = "sha256:%x" }]`, sha25
 		"a": "1.0", "b": "2.0", "c": "1.0", "d": "3.0", "override": "1.0", "wheel": "3.0", "editable": "3.0", "flat": "3.0",
 		"utf16": "1.0", "bom": "1.0", "toml": "1.0", "piptoml": "2.0",
 	} {
-		w.has(get(name), "read-only toy "+want)
+		w.contains(get(name), "read-only toy "+want)
 	}
-	w.has(w.awaitFailure(s, "tampered"), "packages of uv.lock: uv failed", "Hash mismatch")
-	w.has(w.awaitFailure(s, "forged"), "packages of uv.lock: uv failed", "Hash mismatch")
-	w.has(w.awaitFailure(s, "garbled"), "packages of uv.lock: uv failed", "Failed to parse")
+	w.contains(w.awaitFailure(s, "tampered"), "packages of uv.lock: uv failed", "Hash mismatch")
+	w.contains(w.awaitFailure(s, "forged"), "packages of uv.lock: uv failed", "Hash mismatch")
+	w.contains(w.awaitFailure(s, "garbled"), "packages of uv.lock: uv failed", "Failed to parse")
 	w.write("a/requirements.txt", "toy==9")
-	w.has(w.awaitFailure(s, "a"), "packages of requirements.txt: uv failed", "no version of toy==9")
+	w.contains(w.awaitFailure(s, "a"), "packages of requirements.txt: uv failed", "no version of toy==9")
 	stopMirror()
 	w.write("b/requirements.txt", "toy==1.0")
-	w.has(w.awaitFailure(s, "b"), "uv failed", "usher app log shows why", "Connection refused")
-	w.has(get("a")+get("b"), "toy 1.0", "toy 2.0")
+	w.contains(w.awaitFailure(s, "b"), "uv failed", "usher app log shows why", "Connection refused")
+	w.contains(get("a")+get("b"), "toy 1.0", "toy 2.0")
 }
 
 func TestRealBuildKeepsThePackagesOfTheNodesVirtualEnvironmentBehindTheApps(t *testing.T) {
@@ -225,7 +225,7 @@ from shiny import App, ui
 app = App(ui.page_fluid(f"toy {toy.version}, framework {framework.version}"), None)`)
 	s, get, _ := w.serveMirror()
 	defer w.logOnFailure(s)
-	w.has(get("a"), "toy 1.0, framework of the node")
+	w.contains(get("a"), "toy 1.0, framework of the node")
 }
 
 func TestRealRenvRestoresTheLockedVersionInIsolation(t *testing.T) {
@@ -244,14 +244,14 @@ func TestRealRenvRestoresTheLockedVersionInIsolation(t *testing.T) {
 			`"3.0", "Source": "Local", "RemoteType": "local", "RemoteUrl": "pkgs/toy_3.0.tar.gz"`, 1))
 	s, get, stopMirror := w.serveMirror()
 	defer w.logOnFailure(s)
-	w.has(get("a"), "toy 1.0 saw 0 files")
-	w.has(get("local"), "toy 3.0")
-	w.has(get("cellar"), "toy 3.0")
-	w.has(w.awaitFailure(s, "garbled"), "packages of renv.lock: Rscript failed", "renv.lock")
+	w.contains(get("a"), "toy 1.0 saw 0 files")
+	w.contains(get("local"), "toy 3.0")
+	w.contains(get("cellar"), "toy 3.0")
+	w.contains(w.awaitFailure(s, "garbled"), "packages of renv.lock: Rscript failed", "renv.lock")
 	stopMirror()
 	w.write("a/renv.lock", strings.Replace(lock, `"1.0"`, `"2.0"`, 1))
-	w.has(w.awaitFailure(s, "a"), "packages of renv.lock: Rscript failed", "toy")
-	w.has(get("a"), "toy 1.0")
+	w.contains(w.awaitFailure(s, "a"), "packages of renv.lock: Rscript failed", "toy")
+	w.contains(get("a"), "toy 1.0")
 }
 
 func TestRealRenvInstallsALockedVersionThatASiteLibraryHides(t *testing.T) {
@@ -272,6 +272,6 @@ func TestRealRenvInstallsALockedVersionThatASiteLibraryHides(t *testing.T) {
  "Packages": {"xtable": {"Package": "xtable", "Version": %q, "Source": "Repository", "Repository": "CRAN"}}}`, own))
 	s, get, _ := w.serveMirror(site)
 	defer w.logOnFailure(s)
-	w.has(get("plain"), "xtable 99.0")
-	w.has(get("a"), "xtable "+string(own))
+	w.contains(get("plain"), "xtable 99.0")
+	w.contains(get("a"), "xtable "+string(own))
 }

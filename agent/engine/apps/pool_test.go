@@ -196,7 +196,7 @@ func TestUserAfterAFullProcessGetsTheSpareUnlessMemoryIsShort(t *testing.T) {
 				w.socket(fmt.Sprint(i), "a")
 				w.wait(time.Second)
 			}
-			w.has(timed(func() string { return w.get("ada", "/a/") }), want)
+			w.contains(timed(func() string { return w.get("ada", "/a/") }), want)
 		})
 	}
 }
@@ -219,7 +219,7 @@ func TestNewcomerLeavesBlockedProcessBeforeItGetsTheRequest(t *testing.T) {
 			w.wait(time.Minute)
 			w.block(c, tt.block)
 			w.wait(tt.arrive)
-			w.has(timed(func() string { return w.do("POST", "/a/count", "order", headerSession, "bob") }), tt.want)
+			w.contains(timed(func() string { return w.do("POST", "/a/count", "order", headerSession, "bob") }), tt.want)
 			w.wait(tt.block)
 			calls := map[bool]string{true: "200 1", false: "200 0"}[strings.Contains(tt.want, "process 1")]
 			w.equal("calls of the blocked process", w.get("ada", "/a/calls"), calls)
@@ -233,7 +233,7 @@ func TestNewcomersPageSkipsTheWaitingPageIfAnotherProcessIsReady(t *testing.T) {
 		c := w.socket("ada", "a")
 		w.wait(time.Minute)
 		w.block(c, 12*time.Second)
-		w.has(w.page("bob", "/a/"), "200 v1 in process 2.")
+		w.contains(w.page("bob", "/a/"), "200 v1 in process 2.")
 	})
 }
 
@@ -245,7 +245,7 @@ func TestFirstUsersWorkDoesNotSuspendTheProbes(t *testing.T) {
 		w.block(c, 5*time.Second)
 		w.wait(time.Minute)
 		w.block(c, 12*time.Second)
-		w.has(timed(func() string { return w.get("bob", "/a/") }), "process 2. after 4s")
+		w.contains(timed(func() string { return w.get("bob", "/a/") }), "process 2. after 4s")
 	})
 }
 
@@ -267,7 +267,7 @@ func TestFailedSpareIsNotReportedAsAFailedVersion(t *testing.T) {
 		w.socket("bob", "a")
 		w.wait(10 * time.Minute)
 		w.echo(c)
-		w.has(w.api("GET", "documents", ""), "runs, but another process did not start", "max_processes: 1")
+		w.contains(w.api("GET", "documents", ""), "runs, but another process did not start", "max_processes: 1")
 		w.equal("starts", w.starts.Load(), 2)
 	})
 }
@@ -276,11 +276,11 @@ func TestServedUserStaysWithBlockedProcess(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "keep: 2")
 		c := w.socket("ada", "a")
-		w.has(w.get("bob", "/a/count"), "call 1 in process 1.")
+		w.contains(w.get("bob", "/a/count"), "call 1 in process 1.")
 		w.wait(time.Minute)
 		w.block(c, 12*time.Second)
 		w.wait(3 * time.Second)
-		w.has(w.get("bob", "/a/count"), "call 2 in process 1.")
+		w.contains(w.get("bob", "/a/count"), "call 2 in process 1.")
 	})
 }
 

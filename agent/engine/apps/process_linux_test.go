@@ -39,8 +39,8 @@ func TestRealProcessStartFailuresAreExplained(t *testing.T) {
 	for i, want := range []string{"install it", "exit status 3", "memory limit of 12 MiB"} {
 		got := httptest.NewRecorder()
 		s.ServeHTTP(got, httptest.NewRequest("GET", "/"+"abc"[i:i+1]+"/", nil))
-		w.has(got.Body.String(), "could not start")
-		w.has(s.documents().Documents[i].Error, want)
+		w.contains(got.Body.String(), "could not start")
+		w.contains(s.documents().Documents[i].Error, want)
 	}
 }
 
@@ -93,17 +93,17 @@ func TestShinyBookmarksSurviveRestartWithCustomCommand(t *testing.T) {
 			w.get("ada", "/a/write?name=shiny_bookmarks/1")
 			w.stop()
 			w.open()
-			w.has(w.get("ada", "/a/file?name=shiny_bookmarks/1"), "200 written")
+			w.contains(w.get("ada", "/a/file?name=shiny_bookmarks/1"), "200 written")
 			_, err := os.Stat(filepath.Join(data, "shiny_bookmarks", "1"))
 			w.equal("the bookmark is in the app's data", err == nil, replicated)
 			w.wait(2 * time.Minute)
-			w.has(w.api("GET", "documents", ""), map[bool]string{false: "discards", true: "!discards"}[replicated])
+			w.containsIf(!replicated, w.api("GET", "documents", ""), "discards")
 		})
 	}
 }
 
 func TestDataInTheHomeOfAnAppIsReported(t *testing.T) {
-	for name, want := range map[string]string{".cache/a": "!discards", ".local/share/pins/a": "discards", "notes.txt": "discards"} {
+	for name, isData := range map[string]bool{".cache/a": false, ".local/share/pins/a": true, "notes.txt": true} {
 		for _, hasDataFolder := range []bool{true, false} {
 			withTestServer(t, func(w *testServer) {
 				if hasDataFolder {
@@ -114,7 +114,7 @@ func TestDataInTheHomeOfAnAppIsReported(t *testing.T) {
 				testkit.OK(w, os.MkdirAll(filepath.Dir(file), 0o700))
 				testkit.OK(w, os.WriteFile(file, nil, 0o600))
 				w.wait(2 * time.Minute)
-				w.has(w.api("GET", "documents", ""), want)
+				w.containsIf(isData, w.api("GET", "documents", ""), "discards")
 			})
 		}
 	}
@@ -171,9 +171,9 @@ func TestScanSkipsSpecialFilesAndRejectsReservedNames(t *testing.T) {
 		testkit.OK(w, errors.Join(os.Symlink("nowhere", at("dangling")), os.Symlink(".", at("a/loop")), syscall.Mkfifo(at("a/pipe"), 0o600),
 			os.Mkdir(at("empty"), 0o700)))
 		w.deploy("usher/main", "v1", "Usher/main", "v1", "b.Well-Known/main", "v1", "a;b/main", "v1")
-		w.has(w.get("ada", "/a/"), "200 v1")
+		w.contains(w.get("ada", "/a/"), "200 v1")
 		list := w.api("GET", "documents", "")
-		w.has(list, "no app found", "!dangling", "!empty", "!README")
+		w.contains(list, "no app found").lacks("dangling", "empty", "README")
 		w.equal("names that no request can reach", strings.Count(list, "rename the folder"), 4)
 	})
 }

@@ -95,9 +95,9 @@ func TestReadOnlyAppCanWriteOnlyOutsideOfItsFolder(t *testing.T) {
 				"book.db": fails, "main": fails, "www/logo": fails, "www/new": fails, "responses/1.csv": fails,
 				"$TMPDIR/x": works, "$HOME/x": works, "$USHER_APP_DATA/x": works,
 			} {
-				w.has(target+": "+get("/a/?action=write&target="+url.QueryEscape(target)), want)
+				w.contains(target+": "+get("/a/?action=write&target="+url.QueryEscape(target)), want)
 			}
-			w.has(get("/a/?action=read&target=www/logo"), works)
+			w.contains(get("/a/?action=read&target=www/logo"), works)
 		})
 	}
 }
@@ -105,15 +105,15 @@ func TestReadOnlyAppCanWriteOnlyOutsideOfItsFolder(t *testing.T) {
 func TestFailedStartOfAReadOnlyAppNamesTheKeyData(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one", "a/"+ReadOnlyFile, "")
-		w.has(w.try("a", "1"), "ready")
+		w.contains(w.try("a", "1"), "ready")
 		w.equal("the folder", w.trial("a", "1").Folder, api.FolderReadOnly)
 
 		w.deploy("a/main", "exits")
-		w.has(w.try("a", "2"), "failed exit status 1; if the app writes to its read-only folder, add data: true")
-		w.has(w.api("GET", "documents", ""), "add data: true", "!refused")
+		w.contains(w.try("a", "2"), "failed exit status 1; if the app writes to its read-only folder, add data: true")
+		w.contains(w.api("GET", "documents", ""), "add data: true").lacks("refused")
 
 		w.deploy("a/"+settingsFile, "data: false")
-		w.has(w.try("a", "3"), "failed", "!add data: true")
+		w.contains(w.try("a", "3"), "failed").lacks("add data: true")
 	})
 }
 
@@ -128,7 +128,7 @@ func TestLiveOutputOfAReadOnlyAppArrivesAndIsReadOnlyToo(t *testing.T) {
 			w.produce(text)
 			w.equal("the data of the open page", w.dataOf("u"), "200 "+text)
 		}
-		w.has(w.page("new", "/a/"), "in process 1.")
+		w.contains(w.page("new", "/a/"), "in process 1.")
 
 		testkit.OK(w, filepath.Walk(filepath.Join(w.firstCopy(), copyDir), func(name string, info fs.FileInfo, err error) error {
 			w.equal(name+" is writable", err == nil && info.Mode()&0o222 != 0, false)
@@ -147,22 +147,22 @@ func TestDeploymentKeepsAndNamesTheDataWithWhichAnAppHasMovedIn(t *testing.T) {
 		w.addLibrary()
 		w.deploy("a/main", "one", "a/"+settingsFile, "data: true", "a/responses/1.json", "yes", "a/book.db", "rows",
 			"a/old.R", "1", "a/www/old.css", "1", "a/prices.csv", "1", "a/erased.csv", "1", "a/responses/2.yaml", "no", "a/model", "1")
-		w.has(w.try("a", "1"), "ready []")
+		w.contains(w.try("a", "1"), "ready []")
 
 		testkit.OK(w, os.Remove(w.data("a", "erased.csv")))
 		drop("responses", "book.db", "old.R", "www", "model")
 		w.deploy("a/main", "two", "a/prices.csv", "2", "a/.usherignore", "responses/\r\n", "a/model/weights", "2")
-		w.has(w.try("a", "2"), "may be data: book.db, responses/1.json, responses/2.yaml; usher file remove app-data/a/NAME",
-			"lacks: model, www/old.css;", "not changed: prices.csv;", "deleted: erased.csv;", "!old.R")
+		w.contains(w.try("a", "2"), "may be data: book.db, responses/1.json, responses/2.yaml; usher file remove app-data/a/NAME",
+			"lacks: model, www/old.css;", "not changed: prices.csv;", "deleted: erased.csv;").lacks("old.R")
 		w.wantData("responses/1.json", "yes", "responses/2.yaml", "no", "book.db", "rows", "old.R", "", "www/old.css", "",
 			"prices.csv", "2", "model/weights", "2")
 
 		// As in a rollback to a version without the file, followed by its correction.
 		drop("prices.csv")
 		w.deploy("a/main", "three")
-		w.has(w.try("a", "3"), "may be data: prices.csv;")
+		w.contains(w.try("a", "3"), "may be data: prices.csv;")
 		w.deploy("a/main", "four", "a/prices.csv", "3")
-		w.has(w.try("a", "4"), "ready", "!may be data")
+		w.contains(w.try("a", "4"), "ready").lacks("may be data")
 		w.wantData("responses/1.json", "yes", "book.db", "rows", "prices.csv", "3")
 	})
 }
@@ -238,11 +238,11 @@ func TestRealShinyOpensEarlierBookmarksOnceItIsReadOnly(t *testing.T) {
 			w.withShiny(func(url string) { earlier = w.bookmark(url, "Ada") })
 
 			w.write("a/"+ReadOnlyFile, "")
-			w.withShiny(func(url string) { w.has(w.fetch(url+earlier), `value="Ada"`) })
+			w.withShiny(func(url string) { w.contains(w.fetch(url+earlier), `value="Ada"`) })
 
 			// A data folder can keep new ones.
 			testkit.OK(w, os.MkdirAll(w.data("a"), 0o700))
-			w.withShiny(func(url string) { w.has(w.fetch(url+w.bookmark(url, "Ben")), `value="Ben"`) })
+			w.withShiny(func(url string) { w.contains(w.fetch(url+w.bookmark(url, "Ben")), `value="Ben"`) })
 		})
 	}
 }

@@ -115,28 +115,28 @@ func (w *scriptServer) refresh(script func(context.Context, string, io.Writer) e
 func TestReportServesOnlyItsOutput(t *testing.T) {
 	withScriptServer(t, func(w *scriptServer) {
 		w.deploy("a/"+settingsFile, reportConfig, "a/r.py", "code", "a/index.html", "source", "a/output/index.html", "uploaded")
-		w.has(w.page("u", "/a/"), "503", "a has no data yet")
+		w.contains(w.page("u", "/a/"), "503", "a has no data yet")
 
-		w.has(w.refresh(writes("output/index.html", "one", "output/data/x.csv", "x", "output/.hidden", "h", "junk", "j")),
+		w.contains(w.refresh(writes("output/index.html", "one", "output/data/x.csv", "x", "output/.hidden", "h", "junk", "j")),
 			"discarded, because it is outside of output/: junk", "succeeded")
 		w.equal("the page", w.page("u", "/a/"), "200 one")
 		w.equal("its data", w.get("u", "/a/data/x.csv"), "200 x")
 		for _, private := range []string{"r.py", "junk", ".hidden", originFile, fsm.OutputFile, "output/index.html", "../r.py"} {
-			w.has(w.get("u", "/a/"+private), "404")
+			w.contains(w.get("u", "/a/"+private), "404")
 		}
 
 		w.refresh(writes("output/index.html", "two"))
 		w.equal("the reloaded page", w.page("u", "/a/"), "200 two")
-		w.has(w.get("u", "/a/data/x.csv"), "404")
-		w.has(w.refresh(writes("output/other.html", "x")), "permanent=true", "did not write output/index.html")
-		w.has(w.refresh(writes("output/other.html", "x", "output/index.html", "")), "permanent=true", "left it empty")
+		w.contains(w.get("u", "/a/data/x.csv"), "404")
+		w.contains(w.refresh(writes("output/other.html", "x")), "permanent=true", "did not write output/index.html")
+		w.contains(w.refresh(writes("output/other.html", "x", "output/index.html", "")), "permanent=true", "left it empty")
 	})
 }
 
 func TestVersionStartsOnlyWithTheOutputOfItsOwnCodeAlsoAfterARestart(t *testing.T) {
 	withScriptServer(t, func(w *scriptServer) {
 		w.deploy("a/"+settingsFile, hourly, "a/r.py", "code", "a/main", "one")
-		w.has(w.get("u", "/a/www"), "503", "no data yet")
+		w.contains(w.get("u", "/a/www"), "503", "no data yet")
 		w.refresh(writes("output/x", "1"))
 		w.equal("the first version", w.get("u", "/a/www"), "200 one")
 
@@ -177,7 +177,7 @@ func TestRunLeavesOpenPagesOnTheirProcess(t *testing.T) {
 		w.equal("the data of the open page", w.get("u", "/a/file?name=output/x"), "200 1")
 		times := regexp.MustCompile(`"data":"[^"]+"`).FindAllString(w.api("GET", "versions", ""), -1)
 		w.equal("the different times of the running versions' data", len(slices.Compact(times)), 2)
-		w.has(w.page("u", "/a/count", "Cache-Control", "max-age=0"), "in process 2")
+		w.contains(w.page("u", "/a/count", "Cache-Control", "max-age=0"), "in process 2")
 	})
 }
 
@@ -189,7 +189,7 @@ func TestOnlyWritesOutsideOfTheOutputAreKept(t *testing.T) {
 		w.get("u", "/a/write?name=saved.csv")
 
 		w.wait(time.Hour)
-		w.has(w.appLog(), "for a week: saved.csv", "!sales.db-shm")
+		w.contains(w.appLog(), "for a week: saved.csv").lacks("sales.db-shm")
 	})
 }
 
@@ -201,20 +201,20 @@ func TestUnusableOutputFailsTheRunAndSaysWhy(t *testing.T) {
 		w.o.Config.Ceilings.Output = 1 << 20
 		w.deploy("a/"+settingsFile, hourly, "a/r.py", "code", "a/main", "one")
 
-		w.has(w.refresh(writes("data.csv", "x")), "permanent=true", "r.py wrote nothing into output/", "outside of output/: data.csv")
-		w.has(w.refresh(writes("output/empty", "")), "permanent=true", "wrote nothing")
-		w.has(w.refresh(writes("output/x", strings.Repeat("x", 1<<20+1))), "permanent=true", "larger than 1 MiB", "ceilings.output")
-		w.has(w.refresh(inOutput(os.Remove)), "permanent=true", "removed or replaced")
+		w.contains(w.refresh(writes("data.csv", "x")), "permanent=true", "r.py wrote nothing into output/", "outside of output/: data.csv")
+		w.contains(w.refresh(writes("output/empty", "")), "permanent=true", "wrote nothing")
+		w.contains(w.refresh(writes("output/x", strings.Repeat("x", 1<<20+1))), "permanent=true", "larger than 1 MiB", "ceilings.output")
+		w.contains(w.refresh(inOutput(os.Remove)), "permanent=true", "removed or replaced")
 		if os.Symlink(w.TempDir(), filepath.Join(w.TempDir(), "probe")) == nil { // Windows needs a privilege for links.
-			w.has(w.refresh(inOutput(func(dir string) error { return os.Symlink("../main", dir+"/x") })), "permanent=true", "is a link")
-			w.has(w.refresh(inOutput(func(dir string) error { return errors.Join(os.Remove(dir), os.Symlink(".", dir)) })), "removed or replaced")
+			w.contains(w.refresh(inOutput(func(dir string) error { return os.Symlink("../main", dir+"/x") })), "permanent=true", "is a link")
+			w.contains(w.refresh(inOutput(func(dir string) error { return errors.Join(os.Remove(dir), os.Symlink(".", dir)) })), "removed or replaced")
 		}
 
-		w.has(w.refresh(func(ctx context.Context, dir string, out io.Writer) error {
+		w.contains(w.refresh(func(ctx context.Context, dir string, out io.Writer) error {
 			writes("output/x", strings.Repeat("x", 3<<20))(ctx, dir, out)
 			return cadence.Sleep(ctx, time.Hour)
 		}), "permanent=true", "larger than 1 MiB")
-		w.has(w.refresh(func(context.Context, string, io.Writer) error { return errors.New("exit status 3") }),
+		w.contains(w.refresh(func(context.Context, string, io.Writer) error { return errors.New("exit status 3") }),
 			"permanent=false", "r.py failed: exit status 3")
 	})
 }
@@ -226,25 +226,25 @@ func TestScriptRunsAsTheApp(t *testing.T) {
 		w.api("PUT", "secrets", `{"tag":"t","apps":{"a":{"variables":{"PASSWORD":"c2VzYW1l"}}}}`)
 		w.deploy("a/"+settingsFile, "memory: 10MiB\nrefresh: {script: r.R, every: 1h}", "a/r.R", "code", "a/app.R", "one")
 
-		w.has(w.refresh(func(ctx context.Context, _ string, out io.Writer) error {
+		w.contains(w.refresh(func(ctx context.Context, _ string, out io.Writer) error {
 			io.WriteString(out, "the password is sesame\n")
 			w.usage.Store(scriptPID, meter.Usage{Bytes: 11 << 20})
 			return cadence.Sleep(ctx, time.Hour)
-		}), "the password is", "!sesame", "r.R exceeded its memory limit of 10 MiB")
-		w.has(fmt.Sprint(w.cmd.Args, w.cmd.Env), "[Rscript r.R]", "PASSWORD=sesame", "TZ=Europe/Berlin", "!USHER_APP_DATA")
-		w.has(fmt.Sprint(w.rules.Write), w.cmd.Dir, "!"+homesDir, "!app-data")
-		w.has(w.api("GET", "log?document=a", ""), "!the password")
+		}), "the password is", "r.R exceeded its memory limit of 10 MiB").lacks("sesame")
+		w.contains(fmt.Sprint(w.cmd.Args, w.cmd.Env), "[Rscript r.R]", "PASSWORD=sesame", "TZ=Europe/Berlin").lacks("USHER_APP_DATA")
+		w.contains(fmt.Sprint(w.rules.Write), w.cmd.Dir).lacks(homesDir, "app-data")
+		w.lacks(w.api("GET", "log?document=a", ""), "the password")
 
 		// The next script has the same process ID, and may be measured before it ends.
 		w.usage.Delete(scriptPID)
-		w.has(w.refresh(func(context.Context, string, io.Writer) error { return errors.New("no file sesame") }), "no file", "!sesame")
+		w.contains(w.refresh(func(context.Context, string, io.Writer) error { return errors.New("no file sesame") }), "no file").lacks("sesame")
 	})
 }
 
 func TestScriptIsStoppedWhenTheAgentHangsUp(t *testing.T) {
 	withScriptServer(t, func(w *scriptServer) {
 		w.deploy("a/"+settingsFile, hourly, "a/r.py", "code", "a/main", "one")
-		w.has(w.refresh(func(ctx context.Context, _ string, _ io.Writer) error { return cadence.Sleep(ctx, time.Hour) }), "deadline exceeded")
+		w.contains(w.refresh(func(ctx context.Context, _ string, _ io.Writer) error { return cadence.Sleep(ctx, time.Hour) }), "deadline exceeded")
 
 		w.wait(time.Second)
 		left, _ := os.ReadDir(filepath.Join(w.o.StateDir, processesDir))
@@ -255,7 +255,7 @@ func TestScriptIsStoppedWhenTheAgentHangsUp(t *testing.T) {
 func TestAppWithOneProcessAndDataIsNotRefreshed(t *testing.T) {
 	withScriptServer(t, func(w *scriptServer) {
 		w.deploy("a/"+settingsFile, "max_processes: 1\n"+hourly, "a/r.py", "code", "a/main", "one", "../app-data/a/x", "x")
-		w.has(w.refresh(writes("output/x", "1")), "permanent=true", "each run would end its open pages")
+		w.contains(w.refresh(writes("output/x", "1")), "permanent=true", "each run would end its open pages")
 	})
 }
 
@@ -276,7 +276,7 @@ func TestForeignArchiveWritesNothingAndTheNextRunReplacesIt(t *testing.T) {
 			archive.WriteHeader(&entry)
 			archive.Close()
 			w.deploy("a/"+fsm.OutputFile, b.String())
-			w.has(w.get("u", "/a/"), "no data yet")
+			w.contains(w.get("u", "/a/"), "no data yet")
 		}
 
 		w.refresh(writes("output/index.html", "one"))
@@ -307,12 +307,12 @@ func TestMistakesInRefreshNameTheFileAndTheKey(t *testing.T) {
 func TestAppGetsTheEmptyDirectoriesOfItsLatestOutput(t *testing.T) {
 	withScriptServer(t, func(w *scriptServer) {
 		w.deploy("a/"+settingsFile, hourly, "a/r.py", "code", "a/main", "one")
-		w.has(w.refresh(func(ctx context.Context, dir string, out io.Writer) error {
+		w.contains(w.refresh(func(ctx context.Context, dir string, out io.Writer) error {
 			return errors.Join(writes("output/data", "1")(ctx, dir, out), os.MkdirAll(filepath.Join(dir, "output/late/2031"), 0o700))
 		}), "succeeded")
 
 		w.get("u", "/a/write?name=output/late/2031/a")
-		w.has(w.get("u", "/a/file?name=output/late/2031/a"), "written")
+		w.contains(w.get("u", "/a/file?name=output/late/2031/a"), "written")
 
 		// Older engines reject any other kind of entry.
 		archive, err := os.ReadFile(filepath.Join(w.o.Dir, "a", fsm.OutputFile))

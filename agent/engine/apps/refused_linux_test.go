@@ -21,7 +21,7 @@ func (r *realApp) awaitRefusal(target string) {
 	defer cancel()
 
 	r.s.await(ctx, func() bool { return strings.Contains(r.s.apps["a"].refusalReport(time.Now()), "write to "+target+";") })
-	r.has(r.documents(), "write to "+target+";")
+	r.contains(r.documents(), "write to "+target+";")
 }
 
 // The app is denied a write at each stage of its start. Its button lists the calls that stop.
@@ -53,7 +53,7 @@ func TestRealShinyStopsOnlyTheRefusedWritesOfAUsersAction(t *testing.T) {
 			tab := r.openTab("filled")
 			r.awaitRefusal("in-first-flush")
 			r.act(tab, addButton+".click()", "stopped=")
-			r.has(r.eval(tab, pageText), "stopped=own,qualified,applied.")
+			r.contains(r.eval(tab, pageText), "stopped=own,qualified,applied.")
 			r.awaitRefusal("e")
 
 			// A version of 0.11.0 goes on, and only warns.
@@ -61,7 +61,7 @@ func TestRealShinyStopsOnlyTheRefusedWritesOfAUsersAction(t *testing.T) {
 			r.s.await(t.Context(), func() bool { return !r.s.apps["a"].serving().strictWrites })
 			tab = r.openTab("filled")
 			r.act(tab, addButton+".click()", "stopped=")
-			r.has(r.eval(tab, pageText), "stopped=.")
+			r.contains(r.eval(tab, pageText), "stopped=.")
 			r.awaitRefusal("e")
 		})
 	}
@@ -108,7 +108,7 @@ func TestRealShinyTakesInputsUploadsAndDownloadsForActionsButNoTimer(t *testing.
 	} {
 		timer := "timer-after-" + tt.cause
 		r.act(tab, tt.script, timer)
-		r.has(r.eval(tab, pageText), " "+tt.cause+"="+tt.stops, timer+"=FALSE")
+		r.contains(r.eval(tab, pageText), " "+tt.cause+"="+tt.stops, timer+"=FALSE")
 		r.awaitRefusal(timer)
 	}
 
@@ -131,7 +131,7 @@ func TestRealPlumberStopsOnlyTheRefusedWritesOfARequest(t *testing.T) {
 	needProgram(t, "Rscript", "-e", "library(plumber)")
 
 	r := openRealApp(t, fstest.MapFS{settingsFile: {Data: []byte("kind: plumber")}, "plumber.R": {Data: []byte(timerInPlumber)}})
-	r.has(r.eval(r.openTab("stops="), pageText), "stops=TRUE")
+	r.contains(r.eval(r.openTab("stops="), pageText), "stops=TRUE")
 	r.awaitRefusal("still-running")
 }
 
@@ -150,7 +150,7 @@ func TestRealReadOnlyShinyCachesItsTheme(t *testing.T) {
 			cached, err := os.ReadDir(filepath.Join(dir, copyDir, "app_cache", "sass"))
 			testkit.OK(t, err)
 			r.equal("the cache is empty", len(cached) == 0, false)
-			r.has(r.documents(), "!refused")
+			r.lacks(r.documents(), "refused")
 		})
 	}
 }

@@ -74,31 +74,31 @@ func TestRefusedWriteIsReportedUntilTheCodeChangesOrAWeekHasPassed(t *testing.T)
 		w.deploy("a/main", "one", "a/"+ReadOnlyFile, "")
 		w.deny("rows.csv")
 		w.deny("rows.csv")
-		w.has(w.api("GET", "documents", ""), `"error":"`+report, `"refused":"`+report, `"discards":true`)
+		w.contains(w.api("GET", "documents", ""), `"error":"`+report, `"refused":"`+report, `"discards":true`)
 		w.equal("reports in the log", strings.Count(w.api("GET", "log?document=a", ""), report), 1)
 
 		w.stop()
 		w.open()
 		w.wait(5 * time.Second)
-		w.has(w.api("GET", "documents", ""), report)
+		w.contains(w.api("GET", "documents", ""), report)
 
 		// The replaced version's process goes on for its open page.
 		page := w.socket("ada", "a")
 		defer page.CloseNow()
 		w.write("a/main", "two")
-		w.has(w.try("a", "1"), "ready")
+		w.contains(w.try("a", "1"), "ready")
 		w.deny("rows.csv")
-		w.has(w.api("GET", "documents", ""), "!refused", "!discards")
+		w.lacks(w.api("GET", "documents", ""), "refused", "discards")
 		testkit.OK(w, page.CloseNow())
 
 		w.wait(time.Hour)
 		w.deny("rows.csv")
-		w.has(w.api("GET", "documents", ""), report)
+		w.contains(w.api("GET", "documents", ""), report)
 		w.stop()
 		time.Sleep(keepWrittenFor)
 		w.open()
 		w.wait(5 * time.Second)
-		w.has(w.api("GET", "documents", ""), "!refused")
+		w.lacks(w.api("GET", "documents", ""), "refused")
 	})
 }
 
@@ -106,7 +106,7 @@ func TestDeniedPathIsNoRefusalIfTheFolderIsWritable(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one")
 		w.deny("rows.csv")
-		w.has(w.api("GET", "documents", ""), "!refused")
+		w.lacks(w.api("GET", "documents", ""), "refused")
 	})
 }
 
@@ -114,12 +114,12 @@ func TestDeploymentThatFailsOnARefusedWriteAdvisesOnlyTheKeyData(t *testing.T) {
 	for code, target := range map[string]string{"writes at its start": "instance", "page saves": "a SQLite database"} {
 		withTestServer(t, func(w *testServer) {
 			w.write("a/main", "one", "a/"+settingsFile, readyElsewhere, "a/"+ReadOnlyFile, "")
-			w.has(w.try("a", "1"), "ready")
+			w.contains(w.try("a", "1"), "ready")
 			w.write("a/main", code)
-			w.has(w.try("a", "2"), "failed")
+			w.contains(w.try("a", "2"), "failed")
 
 			for _, text := range []string{w.trial("a", "2").Detail, w.api("GET", "documents", ""), w.api("GET", "log?document=a", "")} {
-				w.has(text, "refused a write to "+target+"; "+dataAdvice, "!check_session")
+				w.contains(text, "refused a write to "+target+"; "+dataAdvice).lacks("check_session")
 			}
 		})
 	}
@@ -131,7 +131,7 @@ func TestFailureBesideARefusalNamesTheLineOnceAndCutsNothingOff(t *testing.T) {
 		refused := (&refusal{Path: strings.Repeat("a", maxRefusedPath)}).report()
 		wantError := func(end string) {
 			w.Helper()
-			w.has(w.api("GET", "documents", ""), end+`","discards":true,"refused":"`+refused+`"`)
+			w.contains(w.api("GET", "documents", ""), end+`","discards":true,"refused":"`+refused+`"`)
 		}
 
 		w.deny(strings.Repeat("a", maxRefusedPath))
@@ -140,7 +140,7 @@ func TestFailureBesideARefusalNamesTheLineOnceAndCutsNothingOff(t *testing.T) {
 		wantError("segmentation fault; " + refused)
 
 		w.write("a/main", "exits")
-		w.has(w.try("a", "1"), "failed")
+		w.contains(w.try("a", "1"), "failed")
 		wantError("exit status 1; if the app writes to its read-only folder, " + addData)
 	})
 
@@ -168,12 +168,12 @@ func TestAppNeedsTheKeyDataIfItHasSavedAndWouldBecomeReadOnly(t *testing.T) {
 		write(w)
 		page := w.socket("ada", "a") // It keeps the process that has written.
 		w.write("a/main", "two")
-		w.has(w.try("a", "1"), "ready")
+		w.contains(w.try("a", "1"), "ready")
 		w.echo(page)
 	}
 	cacheTheme := func(w *testServer) {
 		w.get("ada", "/a/write?name=app_cache/sass/theme")
-		w.has(w.get("ada", "/a/file?name=app_cache/sass/theme"), "written")
+		w.contains(w.get("ada", "/a/file?name=app_cache/sass/theme"), "written")
 	}
 	disposable := []string{"a/" + settingsFile, "data: false", "a/" + ReadOnlyFile, ""}
 

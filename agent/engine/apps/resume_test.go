@@ -38,7 +38,7 @@ func (w *testServer) link(path string) (_ *websocket.Conn, greeting string) {
 // detachedPage opens a page of the app a, drops its link, and returns the path at which it resumes.
 func (w *testServer) detachedPage() string {
 	c, text := w.link("/a/websocket/?usher-resume=new")
-	w.has(text, "Neu laden")
+	w.contains(text, "Neu laden")
 	var greeting struct{ ID string }
 	testkit.OK(w, json.Unmarshal([]byte(text), &greeting))
 	w.echo(c)
@@ -51,14 +51,14 @@ func TestPageResumesOnlyForItsOwnerAndOutlastsADeployment(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one", "a/"+settingsFile, asShiny, "b/main", "other", "b/"+settingsFile, asShiny)
 		path := w.detachedPage()
-		w.has(w.get("2", path, headerCredentials, asAda), "410")
-		w.has(w.get("1", path, headerCredentials, `{"user": "ben"}`), "410")
-		w.has(w.get("1", path), "410")
-		w.has(w.get("1", "/b"+path[2:], headerCredentials, asAda), "410")
+		w.contains(w.get("2", path, headerCredentials, asAda), "410")
+		w.contains(w.get("1", path, headerCredentials, `{"user": "ben"}`), "410")
+		w.contains(w.get("1", path), "410")
+		w.contains(w.get("1", "/b"+path[2:], headerCredentials, asAda), "410")
 		w.equal("starts", w.starts.Load(), 1)
 		w.deploy("a/main", "two", "a/"+settingsFile, asShiny+"check_session: false")
 		w.wait(100 * time.Second)
-		w.has(w.get("1", path, headerCredentials, asAda), "204")
+		w.contains(w.get("1", path, headerCredentials, asAda), "204")
 		c, _ := w.link(path)
 		_, _, err := c.Read(w.Context()) // the acknowledgment that has become due
 		testkit.OK(w, err)
@@ -75,7 +75,7 @@ func TestDetachedPageDoesNotDelayTheMoveOfAHome(t *testing.T) {
 			w.wait(time.Second)
 		}
 		w.equal("processes", w.alive.Load(), 0)
-		w.has(w.get("1", path, headerCredentials, asAda), "410")
+		w.contains(w.get("1", path, headerCredentials, asAda), "410")
 	})
 }
 
@@ -94,7 +94,7 @@ func TestOnlyShinyAppsResumeAndMayTurnItOff(t *testing.T) {
 func TestRetiringEngineWaitsForItsPagesAndForAValidFile(t *testing.T) {
 	for _, obstacle := range []string{"page", "file"} {
 		withTestServer(t, func(w *testServer) {
-			w.has(w.api("POST", "retire", ""), "409")
+			w.contains(w.api("POST", "retire", ""), "409")
 			w.stop()
 			var exited, invalid atomic.Bool
 			w.o.Version, w.o.Exit = "v1", func() { exited.Store(true) }
@@ -106,10 +106,10 @@ func TestRetiringEngineWaitsForItsPagesAndForAValidFile(t *testing.T) {
 				invalid.Store(true)
 				c.CloseNow()
 			}
-			w.has(w.api("POST", "retire", ""), "204")
+			w.contains(w.api("POST", "retire", ""), "204")
 			w.wait(10 * time.Minute)
 			w.equal("an exit despite the "+obstacle, exited.Load(), false)
-			w.has(w.api("GET", "load", ""), `"retiring":"v1"`)
+			w.contains(w.api("GET", "load", ""), `"retiring":"v1"`)
 			invalid.Store(false)
 			c.CloseNow()
 			w.wait(2*resume.Grace + retireEvery)

@@ -18,7 +18,7 @@ func (w *testServer) giveSecret(value string) {
 	if value != "" {
 		s.Apps["a"] = engine.AppSecrets{Variables: map[string][]byte{"PASSWORD": []byte(value)}}
 	}
-	w.has(w.api("PUT", "secrets", string(encode(s))), "204")
+	w.contains(w.api("PUT", "secrets", string(encode(s))), "204")
 }
 
 func (w *testServer) restartIsolated() {
@@ -32,9 +32,9 @@ func TestSecretReachesOnlyItsAppAndFollowsChanges(t *testing.T) {
 		w.restartIsolated()
 		w.deploy("a/main", "one", "b/main", "other")
 		w.giveSecret("harmless") // The fake app prints this word.
-		w.has(w.get("ada", "/a/echo"), "PASSWORD=harmless")
-		w.has(w.get("ada", "/b/echo"), "200", "!PASSWORD")
-		w.has(w.api("GET", "log?document=a", ""), "KeyError: (secret)", "!harmless")
+		w.contains(w.get("ada", "/a/echo"), "PASSWORD=harmless")
+		w.contains(w.get("ada", "/b/echo"), "200").lacks("PASSWORD")
+		w.contains(w.api("GET", "log?document=a", ""), "KeyError: (secret)").lacks("harmless")
 		_ = filepath.WalkDir(w.o.StateDir, func(name string, _ fs.DirEntry, _ error) error {
 			if b, _ := os.ReadFile(name); strings.Contains(string(b), "PASSWORD") {
 				t.Errorf("%s contains the secret, want it only in memory", name)
@@ -43,18 +43,18 @@ func TestSecretReachesOnlyItsAppAndFollowsChanges(t *testing.T) {
 		})
 
 		w.giveSecret("harmless")
-		w.has(w.get("ben", "/a/"), "process 1.")
+		w.contains(w.get("ben", "/a/"), "process 1.")
 		w.giveSecret("changed")
-		w.has(w.get("cy", "/a/echo"), "PASSWORD=changed")
-		w.has(w.get("cy", "/b/"), "process 2.")
+		w.contains(w.get("cy", "/a/echo"), "PASSWORD=changed")
+		w.contains(w.get("cy", "/b/"), "process 2.")
 
 		// New users do not get the deleted secret, even though the app cannot start without it.
 		w.broken.Store(true)
 		w.giveSecret("")
-		w.has(w.get("dan", "/a/echo"), "!PASSWORD", "!200")
+		w.lacks(w.get("dan", "/a/echo"), "PASSWORD", "200")
 		w.broken.Store(false)
 		w.giveSecret("again")
-		w.has(w.get("dan", "/a/echo"), "PASSWORD=again")
+		w.contains(w.get("dan", "/a/echo"), "PASSWORD=again")
 	})
 }
 
@@ -62,18 +62,18 @@ func TestAppDoesNotStartWithoutItsSecrets(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one", "b/main", "other")
 		w.giveSecret("value")
-		w.has(w.try("a", "1"), "failed the app has secrets, but the engine does not isolate")
-		w.has(w.api("POST", "trial", `{"document": "b", "id": "1", "secrets_tag": "newer"}`), api.TrialWaiting)
+		w.contains(w.try("a", "1"), "failed the app has secrets, but the engine does not isolate")
+		w.contains(w.api("POST", "trial", `{"document": "b", "id": "1", "secrets_tag": "newer"}`), api.TrialWaiting)
 
 		// After a restart, only that app waits for the agent.
 		w.restartIsolated()
-		w.has(w.try("a", "2"), "failed the app has secrets, but the agent has not delivered them")
+		w.contains(w.try("a", "2"), "failed the app has secrets, but the agent has not delivered them")
 		w.equal("starts", w.starts.Load(), 0)
-		w.has(w.get("ada", "/b/"), "other in")
+		w.contains(w.get("ada", "/b/"), "other in")
 
 		w.restartIsolated()
 		time.AfterFunc(10*time.Second, func() { w.giveSecret("late") })
-		w.has(w.get("ada", "/a/echo"), "PASSWORD=late")
+		w.contains(w.get("ada", "/a/echo"), "PASSWORD=late")
 	})
 }
 
@@ -95,7 +95,7 @@ func TestSecretTakesPrecedenceOverRenviron(t *testing.T) {
 		w.restartIsolated()
 		w.deploy("a/main", "one", "a/.Renviron", "HOST=db\n PASSWORD = old\nPASSWORD_HINT=kept\n")
 		w.giveSecret("new")
-		w.has(w.get("ada", "/a/echo"), "R_ENVIRON_USER=")
+		w.contains(w.get("ada", "/a/echo"), "R_ENVIRON_USER=")
 		copies, _ := filepath.Glob(filepath.Join(w.o.StateDir, processesDir, "*", "Renviron"))
 		if len(copies) != 1 {
 			t.Fatalf("the copies of .Renviron are %q, want one", copies)
@@ -111,8 +111,8 @@ func TestEachLineOfASecretIsHiddenInTheLog(t *testing.T) {
 		w.restartIsolated()
 		w.deploy("a/main", "one")
 		w.giveSecret("{\r\n  harmless\r\n}") // The fake app prints this word.
-		w.has(w.get("ada", "/a/echo"), "PASSWORD={\r\n  harmless\r\n}")
-		w.has(w.appLog(), "KeyError: (secret)", "!harmless")
+		w.contains(w.get("ada", "/a/echo"), "PASSWORD={\r\n  harmless\r\n}")
+		w.contains(w.appLog(), "KeyError: (secret)").lacks("harmless")
 	})
 }
 

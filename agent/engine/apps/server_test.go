@@ -33,12 +33,12 @@ func TestOnlyRequestedAppsAreStarted(t *testing.T) {
 		w.usage.Store(1, meter.Usage{Bytes: 12345, Seconds: 1e6})
 		w.wait(time.Second)
 		load := w.api("GET", "load", "")
-		w.has(load, `"bytes":12345,"processes":1,"users":1`, `"load_permille":100,`, `"sessions":10`)
+		w.contains(load, `"bytes":12345,"processes":1,"users":1`, `"load_permille":100,`, `"sessions":10`)
 		report, err := engine.ParseReport([]byte(load[4:]))
 		testkit.OK(w, err)
 		w.equal("started and reported", fmt.Sprint(w.starts.Load(), len(report.Documents)), "10 10")
 		w.deploy("50/usher-app.yaml", "title: Fifty")
-		w.has(w.api("GET", "load", ""), "!"+report.ListTag)
+		w.lacks(w.api("GET", "load", ""), report.ListTag)
 	})
 }
 
@@ -50,7 +50,7 @@ func TestConcurrentFirstUsersAreSpreadOverProcesses(t *testing.T) {
 			w.deploy("sales/main", "v1", "sales/usher-app.yaml", settings)
 			counts := together(50, func(user string) string {
 				first := w.get(user, "/sales/")
-				w.has(w.page(user, "/sales/"), "200 v1", first)
+				w.contains(w.page(user, "/sales/"), "200 v1", first)
 				return first
 			})
 			w.equal("users of each process", slices.Sorted(maps.Values(counts)), want)
@@ -62,9 +62,9 @@ func TestConcurrentFirstUsersAreSpreadOverProcesses(t *testing.T) {
 func TestOnlyPageLoadsGetTheWaitingPageWhileAppStarts(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "title: <b>Sales", "b/main", "v1")
-		w.has(w.page("ada", "/a/"), "503", "Starting &lt;b&gt;Sales", "reload()", "!<b>")
-		w.has(w.page("ada", "/a/", "Accept-Language", "de"), "Sales wird gestartet", `lang="de"`)
-		w.has(w.page("ada", "/a/", "Sec-Fetch-Mode", "cors"), "200 v1")
+		w.contains(w.page("ada", "/a/"), "503", "Starting &lt;b&gt;Sales", "reload()").lacks("<b>")
+		w.contains(w.page("ada", "/a/", "Accept-Language", "de"), "Sales wird gestartet", `lang="de"`)
+		w.contains(w.page("ada", "/a/", "Sec-Fetch-Mode", "cors"), "200 v1")
 		w.echo(w.socket("ada", "b"))
 	})
 }
@@ -73,7 +73,7 @@ func TestIdleProcessesStop(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "{idle_timeout: 20s, keep: 1, users_per_process: 1}")
 		w.wait(time.Minute)
-		w.has(w.page("ada", "/a/"), "200 v1 in process 1.")
+		w.contains(w.page("ada", "/a/"), "200 v1 in process 1.")
 		w.get("ada", "/a/")
 		w.returning("bob", "/a/")
 		c := w.socket("eve", "a")
@@ -94,7 +94,7 @@ func TestStoppingProcessGetsNoRequests(t *testing.T) {
 		w.deploy("a/main", "stops slowly", "a/usher-app.yaml", "idle_timeout: 5s")
 		w.get("ada", "/a/")
 		w.wait(7 * time.Second)
-		w.has(w.get("ada", "/a/"), "process 2.")
+		w.contains(w.get("ada", "/a/"), "process 2.")
 	})
 }
 
@@ -103,16 +103,16 @@ func TestUnloadStopsAlwaysOnProcessUntilNextRequest(t *testing.T) {
 		unload := func() string { return w.api("POST", "unload", `{"document": "A"}`) }
 		w.deploy("a/main", "stops slowly", "a/usher-app.yaml", "{keep: 1, idle_timeout: 1s}")
 		c := w.socket("ada", "a")
-		w.has(unload(), "409")
+		w.contains(unload(), "409")
 		w.echo(c)
 		c.CloseNow()
 		w.wait(time.Second)
-		w.has(unload(), "409")
+		w.contains(unload(), "409")
 		w.wait(30 * time.Second)
-		w.has(unload(), "409")
+		w.contains(unload(), "409")
 		w.wait(time.Hour)
-		w.has(unload(), "204")
-		w.has(w.get("ada", "/a/"), "process 2.")
+		w.contains(unload(), "204")
+		w.contains(w.get("ada", "/a/"), "process 2.")
 		w.get("ada", "/a/crash")
 		w.wait(2 * time.Minute)
 		w.equal("starts once keep applies again", w.starts.Load(), 3)
@@ -124,11 +124,11 @@ func TestBlockedProcessIsAvoidedAndThenReplaced(t *testing.T) {
 		w.deploy("a/main", "v1")
 		w.get("ada", "/a/block")
 		w.wait(4 * time.Second)
-		w.has(w.get("bob", "/a/"), "process 2.")
-		w.has(w.page("ada", "/a/"), "503", "a is busy")
-		w.has(w.get("ada", "/a/"), "503 a is busy")
+		w.contains(w.get("bob", "/a/"), "process 2.")
+		w.contains(w.page("ada", "/a/"), "503", "a is busy")
+		w.contains(w.get("ada", "/a/"), "503 a is busy")
 		w.wait(time.Minute)
-		w.has(w.page("ada", "/a/"), "process 2.")
+		w.contains(w.page("ada", "/a/"), "process 2.")
 		w.equal("processes while nobody waits for the blocked one", w.alive.Load(), 2)
 	})
 }
@@ -139,10 +139,10 @@ func TestDeploymentLeavesOpenPagesOnOldVersion(t *testing.T) {
 		ada, dev := w.socket("ada", "a"), w.socket("dev", "a")
 		w.deploy("a/main", "v2")
 		w.wait(time.Minute)
-		w.has(w.visit("bob"), "v2")
-		w.has(w.page("ada", "/a/", "Referer", "https://apps.example:8443/a/"), "v1") // This may be a download.
-		w.has(w.get("ada", "/a/file?name=main"), "v1")
-		w.has(w.page("dev", "/a/", "Cache-Control", "max-age=0"), "v2")
+		w.contains(w.visit("bob"), "v2")
+		w.contains(w.page("ada", "/a/", "Referer", "https://apps.example:8443/a/"), "v1") // This may be a download.
+		w.contains(w.get("ada", "/a/file?name=main"), "v1")
+		w.contains(w.page("dev", "/a/", "Cache-Control", "max-age=0"), "v2")
 		w.echo(ada)
 		ada.CloseNow()
 		dev.CloseNow()
@@ -154,9 +154,9 @@ func TestDeploymentLeavesOpenPagesOnOldVersion(t *testing.T) {
 		// Removing the folder keeps current users, but admits no new ones.
 		testkit.OK(w, os.RemoveAll(filepath.Join(w.o.Dir, "a")))
 		w.deploy()
-		w.has(w.get("bob", "/a/"), "v2")
-		w.has(w.page("eve", "/a/"), "404")
-		w.has(w.api("GET", "documents", ""), "[]")
+		w.contains(w.get("bob", "/a/"), "v2")
+		w.contains(w.page("eve", "/a/"), "404")
+		w.contains(w.api("GET", "documents", ""), "[]")
 	})
 }
 
@@ -173,20 +173,20 @@ func TestFilesThatAnAppWroteIntoItsCopyAreKeptForAWeekWithAWarning(t *testing.T)
 		w.wait(2 * writtenEvery)
 		w.equal("warnings while the processes run", strings.Count(w.api("GET", "documents", ""), "discards"), 1)
 		w.wait(16 * time.Minute)
-		w.has(w.api("GET", "log?document=a", ""), "data: true", writtenDir, ": new.csv, votes.txt\"")
-		w.has(w.api("GET", "log?document=b", ""), "discarding")
-		w.has(kept(), "new.csv", "votes.txt", "!unchanged", "!cache", "!Rplots")
+		w.contains(w.api("GET", "log?document=a", ""), "data: true", writtenDir, ": new.csv, votes.txt\"")
+		w.contains(w.api("GET", "log?document=b", ""), "discarding")
+		w.contains(kept(), "new.csv", "votes.txt").lacks("unchanged", "cache", "Rplots")
 
 		w.stop()
 		time.Sleep(keepWrittenFor - time.Hour)
 		w.open()
 		w.wait(3 * time.Second)
-		w.has(w.api("GET", "documents", ""), "discards")
+		w.contains(w.api("GET", "documents", ""), "discards")
 		w.stop()
 		time.Sleep(2 * time.Hour)
 		w.open()
 		w.wait(3 * time.Second)
-		w.has(w.api("GET", "documents", "")+kept(), "!discards", "!votes")
+		w.lacks(w.api("GET", "documents", "")+kept(), "discards", "votes")
 	})
 }
 
@@ -200,7 +200,7 @@ func TestFilesThatAnAppWroteSurviveAKilledEngine(t *testing.T) {
 		testkit.OK(w, os.Rename(filepath.Join(saved, "1"), filepath.Join(processes, "1")))
 		w.open()
 		kept, _ := filepath.Glob(filepath.Join(w.o.StateDir, writtenDir, "a", "*", "*"))
-		w.has(fmt.Sprint(kept), "votes.txt", "!main")
+		w.contains(fmt.Sprint(kept), "votes.txt").lacks("main")
 	})
 }
 
@@ -213,11 +213,11 @@ func TestFolderIsNotDeployedWhileLibraryUpdatesIt(t *testing.T) {
 			w.deploy()
 			w.deploy("a/main", "v2", "new/main", "v1")
 			w.wait(time.Minute)
-			w.has(w.get("ada", "/a/"), "v1")
-			w.has(w.page("ada", "/new/"), "Starting new")
+			w.contains(w.get("ada", "/a/"), "v1")
+			w.contains(w.page("ada", "/new/"), "Starting new")
 			w.deploy("a/data", "v2", ".usher/updating", "another\n")
 			w.wait(5 * time.Second)
-			w.has(w.get("bob", "/a/file?name=data"), "v2")
+			w.contains(w.get("bob", "/a/file?name=data"), "v2")
 			w.equal("starts", w.starts.Load(), 2)
 		})
 	}
@@ -253,14 +253,14 @@ func TestFailedDeploymentKeepsPreviousVersionServing(t *testing.T) {
 						w.stop()
 						w.open()
 					}
-					w.has(w.get("bob", "/a/"), want, "!"+tt.want)
+					w.contains(w.get("bob", "/a/"), want).lacks(tt.want)
 					w.wait(10 * time.Second)
-					w.has(w.api("GET", "documents", ""), tt.want)
-					w.has(w.api("GET", "log?document=a", ""), tt.want)
+					w.contains(w.api("GET", "documents", ""), tt.want)
+					w.contains(w.api("GET", "log?document=a", ""), tt.want)
 					w.deploy("a/main", "v3", "a/usher-app.yaml", "")
 					w.wait(5 * time.Second)
-					w.has(w.get("eve", "/a/"), "v3")
-					w.has(w.api("GET", "documents", ""), "!error")
+					w.contains(w.get("eve", "/a/"), "v3")
+					w.lacks(w.api("GET", "documents", ""), "error")
 				})
 			})
 		}
@@ -280,9 +280,9 @@ func TestOutputOfFailedStartAppearsOnlyInAppLog(t *testing.T) {
 			reload := w.api("POST", "reload", `{"document": "a", "timeout_seconds": 60}`)
 			w.wait(time.Second)
 			for _, text := range []string{reload, w.api("GET", "documents", ""), engineLog.String()} {
-				w.has(text, "!"+printed, "!package", map[string]string{"exits": "exit status 1", "500": "returned 500"}[code])
+				w.contains(text, map[string]string{"exits": "exit status 1", "500": "returned 500"}[code]).lacks(printed, "package")
 			}
-			w.has(w.api("GET", "log?document=a", ""), printed)
+			w.contains(w.api("GET", "log?document=a", ""), printed)
 		})
 	}
 }
@@ -293,7 +293,7 @@ func TestWorkingVersionSurvivesManyFailedDeployments(t *testing.T) {
 		for i := range 2 * maxVersions {
 			w.deploy("a/main", "exits", "a/data", fmt.Sprint(i))
 		}
-		w.has(w.get("ada", "/a/"), "v1")
+		w.contains(w.get("ada", "/a/"), "v1")
 		w.equal("starts", w.starts.Load(), maxVersions)
 	})
 }
@@ -305,19 +305,19 @@ func TestDamagedStoredVersionIsReplacedAtRestart(t *testing.T) {
 		copies, _ := filepath.Glob(filepath.Join(w.o.StateDir, versionsDir, "*", "main"))
 		testkit.OK(w, os.Truncate(copies[0], 0))
 		w.open()
-		w.has(w.get("ada", "/a/"), "v1")
+		w.contains(w.get("ada", "/a/"), "v1")
 	})
 }
 
 func TestCyclicYAMLInOneAppsSettingsDoesNotAffectOtherApps(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "b/main", "v1", "b/"+settingsFile, "kind: &a {k: *a}\n#"+strings.Repeat(" ", maxFileBytes-100))
-		w.has(w.get("ada", "/a/"), "v1")
+		w.contains(w.get("ada", "/a/"), "v1")
 		w.stop()
 		w.open()
 		w.wait(3 * time.Second)
-		w.has(w.get("ada", "/a/"), "v1")
-		w.has(w.api("GET", "documents", ""), "refers to a value that contains it")
+		w.contains(w.get("ada", "/a/"), "v1")
+		w.contains(w.api("GET", "documents", ""), "refers to a value that contains it")
 	})
 }
 
@@ -326,13 +326,13 @@ func TestFailedStartsBackOff(t *testing.T) {
 		w.broken.Store(true)
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "keep: 1")
 		for range 60 {
-			w.has(w.get("ada", "/a/"), "could not start")
+			w.contains(w.get("ada", "/a/"), "could not start")
 			w.wait(time.Second)
 		}
 		w.equal("starts", w.starts.Load(), 3)
 		w.broken.Store(false)
 		w.wait(time.Minute)
-		w.has(w.page("ada", "/a/"), "200")
+		w.contains(w.page("ada", "/a/"), "200")
 	})
 }
 
@@ -342,21 +342,23 @@ func TestUserSeesErrorPageOnceAfterCrashOrMemoryLimit(t *testing.T) {
 		for _, user := range []string{"ada", "bob", "eve"} {
 			w.returning(user, "/a/")
 		}
-		for bytes, want := range []string{"!memory", "80% of its memory limit of 1024 MiB; raise memory"} {
+		for bytes, warns := range []bool{false, true} {
 			w.usage.Store(1, meter.Usage{Bytes: int64(800+100*bytes) << 20})
 			w.wait(time.Second)
-			w.has(w.api("GET", "documents", ""), want)
+			got := w.api("GET", "documents", "")
+			w.containsIf(warns, got, "memory")
+			w.containsIf(warns, got, "80% of its memory limit of 1024 MiB; raise memory")
 		}
 		w.usage.Store(1, meter.Usage{Bytes: 1<<30 + 1})
 		w.usage.Store(2, meter.Usage{Bytes: 1 << 30})
 		w.wait(time.Second)
-		w.has(w.page("eve", "/a/"), "process 2.")
-		w.has(w.page("ada", "/a/"), "502", "more memory")
-		w.has(w.page("ada", "/a/"), "process 2.")
+		w.contains(w.page("eve", "/a/"), "process 2.")
+		w.contains(w.page("ada", "/a/"), "502", "more memory")
+		w.contains(w.page("ada", "/a/"), "process 2.")
 		w.echo(w.socket("bob", "a"))
-		w.has(w.page("eve", "/a/crash"), "502", "a has stopped")
-		w.has(w.page("eve", "/a/"), "process 3.")
-		w.has(w.api("GET", "log?document=A", ""), "memory limit of 1024 MiB", "segmentation fault", "!fault: KeyError")
+		w.contains(w.page("eve", "/a/crash"), "502", "a has stopped")
+		w.contains(w.page("eve", "/a/"), "process 3.")
+		w.contains(w.api("GET", "log?document=A", ""), "memory limit of 1024 MiB", "segmentation fault").lacks("fault: KeyError")
 	})
 }
 
@@ -366,22 +368,22 @@ func TestReloadRestartsAppAndHonorsFencing(t *testing.T) {
 			return w.api("POST", "reload", fmt.Sprintf(`{"document": %q, "fence": %d, "timeout_seconds": %d}`, name, fence, timeout))
 		}
 		w.deploy("a/main", "v1")
-		w.has(reload("b", 1, 60), "404", engine.CodeUnknown)
-		w.has(reload("a", 1, 60), "200", "not running")
+		w.contains(reload("b", 1, 60), "404", engine.CodeUnknown)
+		w.contains(reload("a", 1, 60), "200", "not running")
 		c := w.socket("ada", "a")
-		w.has(fmt.Sprint(together(2, func(string) string { return reload("a", 2, 60) })), "restarted", engine.CodeRunning)
-		w.has(reload("a", 1, 60), engine.CodeStaleFence)
-		w.has(reload("a", 3, 2), "504")
+		w.contains(fmt.Sprint(together(2, func(string) string { return reload("a", 2, 60) })), "restarted", engine.CodeRunning)
+		w.contains(reload("a", 1, 60), engine.CodeStaleFence)
+		w.contains(reload("a", 3, 2), "504")
 		w.broken.Store(true)
-		w.has(reload("a", 4, 60), "500", "exit status 1")
+		w.contains(reload("a", 4, 60), "500", "exit status 1")
 		w.broken.Store(false)
-		w.has(w.page("bob", "/a/"), "process 2.")
-		w.has(w.get("ada", "/a/"), "process 1.")
+		w.contains(w.page("bob", "/a/"), "process 2.")
+		w.contains(w.get("ada", "/a/"), "process 1.")
 		w.write("a/main", "v2")
-		w.has(reload("a", 5, 60), "restarted")
-		w.has(w.page("eve", "/a/"), "v2")
+		w.contains(reload("a", 5, 60), "restarted")
+		w.contains(w.page("eve", "/a/"), "v2")
 		w.write("a/main", "hangs", "a/usher-app.yaml", "start_timeout: 30s")
-		w.has(reload("a", 6, 60), "not ready within 30s")
+		w.contains(reload("a", 6, 60), "not ready within 30s")
 		w.echo(c)
 	})
 }
@@ -401,15 +403,15 @@ func TestPathsAreRoutedRewrittenOrRejected(t *testing.T) {
 			"/a/redirect?to=/bi/c/":                           "200 /bi/a/bi/c/",
 			"/a/redirect?to=https://elsewhere.example/signin": "200 https://elsewhere.example/signin",
 		} {
-			w.has(w.get("ada", path, headerPrefix, "/bi"), want)
+			w.contains(w.get("ada", path, headerPrefix, "/bi"), want)
 		}
-		w.has(w.get("ada", "/a/redirect?to=http://apps.example:8443/c/"), "200 http://apps.example:8443/c/")
-		w.has(w.get("ada", "/a/redirect?to=http://apps.example:8443/redirect/"), "200 /a/redirect/") // It only adds a slash.
+		w.contains(w.get("ada", "/a/redirect?to=http://apps.example:8443/c/"), "200 http://apps.example:8443/c/")
+		w.contains(w.get("ada", "/a/redirect?to=http://apps.example:8443/redirect/"), "200 /a/redirect/") // It only adds a slash.
 		for _, path := range []string{
 			"/", "//a/", "/A/", "/_shared/", "/a%2F/", "/a/../b/", "/a/%2e%2e/b", "/%2Ewell-known/usher/load",
 			"/a/.well-known/usher/sessions", "/a//.Well-Known/./usher/sessions", "/a/%2ewell-known%2fusher/x", "/a/%252ewell-known/usher/x",
 		} {
-			w.has(path+w.get("ada", path), "404 App not found")
+			w.contains(path+w.get("ada", path), "404 App not found")
 		}
 	})
 }
@@ -418,13 +420,13 @@ func TestAppReceivesVerifiedUserAndItsVariables(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		const ada = `{"user":"ad\u00e4","groups":["sales"]}`
 		w.deploy("a/main", "v1", "b/main", "v1", "b/usher-app.yaml", "{kind: other, file: main}")
-		w.has(w.get("s", "/a/echo", headerCredentials, ada, "X-User", "forged", "X-Forwarded-Proto", "https"),
-			"X-User:[adä]", ada, "!forged", "Proto:[https]", "Prefix:[/a]", "Session:[s]", "USHER_APP=a", "!USHER_APP_DATA")
-		w.has(w.get("s", "/a/echo", "X-User", "forged", "X_user", "forged", "Connection", "Upgrade", "Upgrade", "h2c"),
-			"200", "!forged", "!h2c")
+		w.contains(w.get("s", "/a/echo", headerCredentials, ada, "X-User", "forged", "X-Forwarded-Proto", "https"),
+			"X-User:[adä]", ada, "Proto:[https]", "Prefix:[/a]", "Session:[s]", "USHER_APP=a").lacks("forged", "USHER_APP_DATA")
+		w.contains(w.get("s", "/a/echo", "X-User", "forged", "X_user", "forged", "Connection", "Upgrade", "Upgrade", "h2c"),
+			"200").lacks("forged", "h2c")
 		data := filepath.Join(w.o.Dir, "..", "app-data")
 		testkit.OK(w, os.MkdirAll(filepath.Join(data, ".usher"), 0o700))
-		w.has(w.get("s", "/b/echo", headerCredentials, ada), "Who:[adä]", "USHER_APP_DATA="+filepath.Join(data, "b"))
+		w.contains(w.get("s", "/b/echo", headerCredentials, ada), "Who:[adä]", "USHER_APP_DATA="+filepath.Join(data, "b"))
 	})
 }
 
@@ -437,10 +439,10 @@ func TestAPIIsClosedToProgramsThatFetchURLs(t *testing.T) {
 			"POST reload", "POST changed", "POST unload",
 		} {
 			method, target, _ := strings.Cut(call, " ")
-			w.has(call+w.do(method, engine.DefaultPrefix+target, ""), "401", "only the agent")
+			w.contains(call+w.do(method, engine.DefaultPrefix+target, ""), "401", "only the agent")
 		}
-		w.has(w.do("GET", engine.DefaultPrefix+"health", ""), "200")
-		w.has(w.api("GET", "sessions", ""), "4711")
+		w.contains(w.do("GET", engine.DefaultPrefix+"health", ""), "200")
+		w.contains(w.api("GET", "sessions", ""), "4711")
 	})
 }
 
@@ -450,9 +452,9 @@ func TestEngineAPIRequiresSecretExceptForHealth(t *testing.T) {
 		w.write("secret", "0123456789abcdef")
 		w.o.SecretFile = filepath.Join(w.o.Dir, "secret")
 		w.open()
-		w.has(w.api("GET", "health", ""), "200")
-		w.has(w.api("GET", "sessions", "", "Authorization", "Bearer wrong"), "401")
-		w.has(w.api("GET", "sessions", "", "Authorization", "Bearer 0123456789abcdef"), "200")
+		w.contains(w.api("GET", "health", ""), "200")
+		w.contains(w.api("GET", "sessions", "", "Authorization", "Bearer wrong"), "401")
+		w.contains(w.api("GET", "sessions", "", "Authorization", "Bearer 0123456789abcdef"), "200")
 	})
 }
 
@@ -463,28 +465,28 @@ func (w *testServer) putState(user, app, state string) string {
 func TestSessionStatesAreSavedAndRestoredAcrossProcesses(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "stateful", "a/usher-app.yaml", "users_per_process: 1", "b/main", "returns HTML")
-		w.has(w.putState("ada", "a", "1"), "204")
+		w.contains(w.putState("ada", "a", "1"), "204")
 		w.equal("first requests", together(5, func(string) string { return w.get("ada", "/a/state") }), map[string]int{"200 1": 5})
-		w.has(w.putState("ada", "a", "2"), "204")
-		w.has(w.api("GET", "sessions", ""), `{"id":"ada","state":2}`)
+		w.contains(w.putState("ada", "a", "2"), "204")
+		w.contains(w.api("GET", "sessions", ""), `{"id":"ada","state":2}`)
 
 		// A process cannot report another process's session, and states that cannot be restored are rejected.
 		w.get("bob", "/a/state?id=ada&set=666")
 		w.get("bob", "/a/state?id=bob&set=3")
 		w.get("eve", "/b/")
-		w.has(w.api("GET", "sessions?since=OTHER-99", ""), `{"id":"ada","state":2}`, `{"id":"bob","state":3}`)
-		w.has(w.putState("eve", "b", "1"), "422")
-		w.has(w.putState("eve", "c", "1"), "404")
-		w.has(w.putState("eve", "a", strings.Repeat("1", engine.MaxSessionState+1)), "400")
+		w.contains(w.api("GET", "sessions?since=OTHER-99", ""), `{"id":"ada","state":2}`, `{"id":"bob","state":3}`)
+		w.contains(w.putState("eve", "b", "1"), "422")
+		w.contains(w.putState("eve", "c", "1"), "404")
+		w.contains(w.putState("eve", "a", strings.Repeat("1", engine.MaxSessionState+1)), "400")
 
 		// A state survives a crash of its process, unless it is too large.
 		w.get("bob", "/a/crash")
-		w.has(w.get("bob", "/a/state"), "200 3")
+		w.contains(w.get("bob", "/a/state"), "200 3")
 		w.get("ada", "/a/block")
 		w.get("bob", "/a/state?id=bob&set="+strings.Repeat("1", engine.MaxSessionState+1))
-		w.has(w.api("GET", "sessions", ""), `{"id":"ada","state":2}`, `{"id":"bob","state":"`+strings.Repeat("-", 32<<10))
+		w.contains(w.api("GET", "sessions", ""), `{"id":"ada","state":2}`, `{"id":"bob","state":"`+strings.Repeat("-", 32<<10))
 		w.get("bob", "/a/crash")
-		w.has(w.get("bob", "/a/state"), "200 <nil>")
+		w.contains(w.get("bob", "/a/state"), "200 <nil>")
 	})
 }
 
@@ -503,12 +505,12 @@ func TestFailureToListSessionStatesIsReportedAndLogged(t *testing.T) {
 			w.get("ada", "/a/state?id=ada&set=1")
 			w.api("GET", "sessions", "")
 			w.get("bob", "/a/list?as="+url.QueryEscape(tt.response))
-			w.has(w.api("GET", "sessions?check=1", ""), `{"id":"ada","state":1}`)
-			w.has(w.api("GET", "sessions", ""), tt.want)
+			w.contains(w.api("GET", "sessions?check=1", ""), `{"id":"ada","state":1}`)
+			w.contains(w.api("GET", "sessions", ""), tt.want)
 			if tt.log != "" {
-				w.has(w.api("GET", "log?document=a", ""), "cannot save the states", tt.log)
+				w.contains(w.api("GET", "log?document=a", ""), "cannot save the states", tt.log)
 				w.get("bob", "/a/list?as=")
-				w.has(w.api("GET", "sessions", ""), `{"id":"ada","state":1}`)
+				w.contains(w.api("GET", "sessions", ""), `{"id":"ada","state":1}`)
 			}
 		})
 	}
@@ -522,8 +524,8 @@ func TestSessionStateCarriesOverToNewVersion(t *testing.T) {
 		w.deploy("a/main", "stateful v2")
 		w.wait(5 * time.Second)
 		w.get("ada", "/a/state?id=ada&set=2")
-		w.has(w.page("ada", "/a/", "Cache-Control", "no-cache"), "v2")
-		w.has(w.get("ada", "/a/state"), "200 2")
+		w.contains(w.page("ada", "/a/", "Cache-Control", "no-cache"), "v2")
+		w.contains(w.get("ada", "/a/state"), "200 2")
 	})
 }
 

@@ -101,11 +101,11 @@ st.stop()`, "/_stcore/stream"},
 			}
 			w.write("a/"+tt.file, strings.ReplaceAll(tt.code, "FAULT", "undefined_name"))
 			result, _ = tryReal(t, s, "2")
-			w.has(result.State+" "+result.Detail+strings.Join(result.Output, "\n"), "failed a session fails", "undefined_name")
+			w.contains(result.State+" "+result.Detail+strings.Join(result.Output, "\n"), "failed a session fails", "undefined_name")
 			if tt.kind == "streamlit" { // usher's own secrets must not hide an error in the app's file.
 				w.write("a/"+tt.file, strings.ReplaceAll(tt.code, "FAULT", "1"), "a/.streamlit/secrets.toml", "not TOML")
 				result, _ = tryReal(t, s, "3")
-				w.has(result.State+" "+result.Detail+strings.Join(result.Output, "\n"), "failed", "secrets.toml")
+				w.contains(result.State+" "+result.Detail+strings.Join(result.Output, "\n"), "failed", "secrets.toml")
 			}
 		})
 	}

@@ -25,29 +25,29 @@ func TestVersionWhoseSessionFailsDoesNotReplaceOneThatWorks(t *testing.T) {
 				w.returning("ada", "/a/")
 			}
 			w.write("a/main", "page fails")
-			w.has(w.try("a", "1"), "failed a session fails, because GET / returns 500", "check_session: false")
-			w.has(w.get("ben", "/a/"), "200 one in")
-			w.has(w.api("GET", "documents", ""), "did not start: a session fails")
+			w.contains(w.try("a", "1"), "failed a session fails, because GET / returns 500", "check_session: false")
+			w.contains(w.get("ben", "/a/"), "200 one in")
+			w.contains(w.api("GET", "documents", ""), "did not start: a session fails")
 
 			// The engine retries the version while the working one fails too.
 			w.pagesFail.Store(true)
 			w.wait(time.Minute)
 			w.pagesFail.Store(false)
-			w.has(w.get("eve", "/a/"), "200 one in")
+			w.contains(w.get("eve", "/a/"), "200 one in")
 
 			// The same happens after a restart of the engine.
 			w.stop()
 			w.pagesFail.Store(true)
 			w.open()
-			w.has(w.get("joe", "/a/count"), "200")
+			w.contains(w.get("joe", "/a/count"), "200")
 			w.wait(time.Minute)
 			w.pagesFail.Store(false)
-			w.has(w.get("joe", "/a/"), "200 one in")
-			w.has(w.api("GET", "documents", ""), "did not start: a session fails")
+			w.contains(w.get("joe", "/a/"), "200 one in")
+			w.contains(w.api("GET", "documents", ""), "did not start: a session fails")
 
 			w.write("a/"+settingsFile, readyElsewhere+"check_session: false")
-			w.has(w.try("a", "2"), "ready")
-			w.has(w.get("kim", "/a/"), "500")
+			w.contains(w.try("a", "2"), "ready")
+			w.contains(w.get("kim", "/a/"), "500")
 		})
 	}
 }
@@ -57,17 +57,17 @@ func TestVersionWhoseSessionFailsIsDeployedIfNoneWorks(t *testing.T) {
 		for i, code := range []string{"page fails", "page fails too"} {
 			w.write("a/main", code, "a/"+settingsFile, readyElsewhere)
 			id := fmt.Sprint(i)
-			w.has(w.try("a", id), "ready", "KeyError")
-			w.has(w.trial("a", id).Warning, "GET / returns 500", "no working version")
+			w.contains(w.try("a", id), "ready", "KeyError")
+			w.contains(w.trial("a", id).Warning, "GET / returns 500", "no working version")
 			w.wait(10 * time.Second)
 			w.equal("processes of the idle app", w.alive.Load(), 0)
 		}
-		w.has(w.trial("a", "").Warning, "a session fails")
+		w.contains(w.trial("a", "").Warning, "a session fails")
 		w.stop()
 		w.open()
-		w.has(w.get("ada", "/a/"), "500 page fails too")
+		w.contains(w.get("ada", "/a/"), "500 page fails too")
 		w.wait(5 * time.Second)
-		w.has(w.trial("a", "").Warning, "a session fails")
+		w.contains(w.trial("a", "").Warning, "a session fails")
 	})
 }
 
@@ -75,8 +75,8 @@ func TestVersionThatCrashesInItsSessionDoesNotReplaceOneThatWorks(t *testing.T) 
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one", "a/"+settingsFile, readyElsewhere)
 		w.write("a/main", "page crashes")
-		w.has(w.try("a", "1"), "failed signal: segmentation fault", "check_session: false")
-		w.has(w.get("ada", "/a/"), "200 one in")
+		w.contains(w.try("a", "1"), "failed signal: segmentation fault", "check_session: false")
+		w.contains(w.get("ada", "/a/"), "200 one in")
 	})
 }
 
@@ -84,8 +84,8 @@ func TestSessionThatTakesTooLongOnlyWarns(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one", "a/"+settingsFile, readyElsewhere)
 		w.write("a/main", "page hangs")
-		w.has(w.try("a", "1"), "ready")
-		w.has(w.trial("a", "1").Warning, "did not finish within 1m")
+		w.contains(w.try("a", "1"), "ready")
+		w.contains(w.trial("a", "1").Warning, "did not finish within 1m")
 	})
 }
 
@@ -96,10 +96,10 @@ func TestSessionOfAnAppWithDataIsCheckedOnlyOnRequest(t *testing.T) {
 			w.write("a/main", code, "a/"+settingsFile, readyElsewhere+"max_processes: 1\n"+settings)
 			return w.try("a", id) + w.trial("a", id).Warning
 		}
-		w.has(deploy("1", "page fails", ""), "ready", "!500")
-		w.has(deploy("2", "one", "check_session: true"), "ready", "!500")
-		w.has(deploy("3", "page fails", "check_session: true"), "failed a session fails")
-		w.has(w.get("ada", "/a/"), "200 one in")
+		w.contains(deploy("1", "page fails", ""), "ready").lacks("500")
+		w.contains(deploy("2", "one", "check_session: true"), "ready").lacks("500")
+		w.contains(deploy("3", "page fails", "check_session: true"), "failed a session fails")
+		w.contains(w.get("ada", "/a/"), "200 one in")
 		w.equal("processes that ran at the same time", w.overlaps.Load(), 0)
 	})
 }
@@ -129,30 +129,30 @@ func TestAppWithItsOwnHostHasNoPrefixThereAndRedirectsPagesToIt(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.o.Config.Kinds["fake"] = kind{File: []string{"main"}, Command: words{"fake", "{port}"}, Variables: map[string]string{"ROOT": "{prefix}/"}}
 		w.deploy("a/main", "one")
-		w.has(w.returning("ada", "/a/echo"), "ROOT=/a/", "X-Forwarded-Prefix:[/a]")
+		w.contains(w.returning("ada", "/a/echo"), "ROOT=/a/", "X-Forwarded-Prefix:[/a]")
 		w.visit("ada")
 		w.returning("program", "/a/")
 		body, _ := json.Marshal(engine.Secrets{Tag: "1", Hosts: map[string]string{"a": "own.example"}})
-		w.has(w.api("PUT", "secrets", string(body)), "204")
+		w.contains(w.api("PUT", "secrets", string(body)), "204")
 		own := []string{"X-Forwarded-Host", "Own.example:8443"}
-		w.has(w.get("ben", "/a/echo", own...), "ROOT=/ ", "!X-Forwarded-Prefix")
-		w.has(w.get("ben", "/a/redirect?to=/next", own...), "200 /next")
-		w.has(w.page("eve", "/a/x%20y?z=1"), "307 //own.example:8443/x%20y?z=1")
-		w.has(w.page("eve", "/a"), "307 //own.example:8443/")
-		w.has(w.get("ben", "/a/count"), "307 //own.example:8443/count")
-		w.has(w.get("ada", "/a/count"), "in process 1.") // Open pages finish.
-		w.has(w.get("program", "/a/count"), "307 //own.example:8443/count")
+		w.contains(w.get("ben", "/a/echo", own...), "ROOT=/ ").lacks("X-Forwarded-Prefix")
+		w.contains(w.get("ben", "/a/redirect?to=/next", own...), "200 /next")
+		w.contains(w.page("eve", "/a/x%20y?z=1"), "307 //own.example:8443/x%20y?z=1")
+		w.contains(w.page("eve", "/a"), "307 //own.example:8443/")
+		w.contains(w.get("ben", "/a/count"), "307 //own.example:8443/count")
+		w.contains(w.get("ada", "/a/count"), "in process 1.") // Open pages finish.
+		w.contains(w.get("program", "/a/count"), "307 //own.example:8443/count")
 	})
 }
 
 func TestOnlyIsolatedProcessesGetTheCallersSecret(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one")
-		w.has(w.get("ada", "/a/echo"), "!"+headerCaller, "!CALLER_SECRET")
+		w.lacks(w.get("ada", "/a/echo"), headerCaller, "CALLER_SECRET")
 		w.stop()
 		w.o.Config.Isolate = true
 		w.open()
-		w.has(w.get("ada", "/a/echo", headerCaller, "forged"), headerCaller+":[", "USHER_APP_CALLER_SECRET=", "!forged")
+		w.contains(w.get("ada", "/a/echo", headerCaller, "forged"), headerCaller+":[", "USHER_APP_CALLER_SECRET=").lacks("forged")
 	})
 }
 
@@ -160,10 +160,10 @@ func TestDroppedVersionsDoNotServeEvenIfTheNewestFails(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one")
 		w.write("a/main", "exits")
-		w.has(w.api("POST", "trial", `{"document": "a", "scan": true}`), engine.TrialScanned)
-		w.has(w.get("ben", "/a/"), "200 one in")
+		w.contains(w.api("POST", "trial", `{"document": "a", "scan": true}`), engine.TrialScanned)
+		w.contains(w.get("ben", "/a/"), "200 one in")
 		w.api("POST", "trial", `{"document": "a", "scan": true, "drop": true}`)
-		w.has(w.get("ada", "/a/"), "could not start")
+		w.contains(w.get("ada", "/a/"), "could not start")
 	})
 }
 
@@ -173,9 +173,9 @@ func TestDropStopsARemovedAppDespiteItsUsersAndWaitsForItsExit(t *testing.T) {
 		w.deploy("a/main", "stops slowly")
 		w.echo(w.socket("ada", "a"))
 		testkit.OK(w, os.RemoveAll(filepath.Join(w.o.Dir, "a")))
-		w.has(w.api("POST", "trial", drop), "waiting")
+		w.contains(w.api("POST", "trial", drop), "waiting")
 		w.wait(time.Minute)
-		w.has(w.api("POST", "trial", drop), engine.TrialScanned)
+		w.contains(w.api("POST", "trial", drop), engine.TrialScanned)
 		w.equal("processes", w.alive.Load(), 0)
 	})
 }

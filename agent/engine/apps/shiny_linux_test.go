@@ -65,14 +65,14 @@ func TestRealShinyKeepsBookmarksAndRunsExitHooks(t *testing.T) {
 			w.write("a/"+tt.file, tt.code+"\n# version 2")
 			testkit.OK(w, os.Mkdir(filepath.Join(root, "app-data", "a"), 0o700))
 			w.withShiny(func(url string) {
-				w.has(w.fetch(url+local), `value="Ada"`)
+				w.contains(w.fetch(url+local), `value="Ada"`)
 				replicated = w.bookmark(url, "Ben")
 			})
 
 			w.o.StateDir = t.TempDir() // An empty state directory simulates another node.
 			w.withShiny(func(url string) {
-				w.has(w.fetch(url+replicated), `value="Ben"`)
-				w.has(w.fetch(url+strings.Replace(replicated, "=", "=../shiny_bookmarks/", 1)), "!Ben")
+				w.contains(w.fetch(url+replicated), `value="Ben"`)
+				w.lacks(w.fetch(url+strings.Replace(replicated, "=", "=../shiny_bookmarks/", 1)), "Ben")
 			})
 		})
 	}
@@ -121,7 +121,7 @@ func (w *testServer) withShiny(use func(url string)) {
 	testkit.OK(w, s.Close())
 	got, _ := os.ReadFile(exitFile)
 	w.equal("SHINY_PORT, as written by the exit code", string(got), port)
-	w.has(string(encode(s.apps["a"].log.last(100))), "!Shiny Server", "!discarding")
+	w.lacks(string(encode(s.apps["a"].log.last(100))), "Shiny Server", "discarding")
 }
 
 func (w *testServer) fetch(url string) string {

@@ -16,16 +16,16 @@ import (
 func (w *testServer) startSingle(code string) {
 	testkit.OK(w, os.MkdirAll(filepath.Join(filepath.Dir(w.o.Dir), "app-data", "a"), 0o700))
 	w.deploy("a/main", code, "a/"+settingsFile, "max_processes: 1")
-	w.has(w.returning("ada", "/a/"), "process 1.")
+	w.contains(w.returning("ada", "/a/"), "process 1.")
 }
 
 func TestProcessesOfASingleAppNeverOverlap(t *testing.T) {
 	for cause, replace := range map[string]func(w *testServer){
 		"deployment":     func(w *testServer) { w.deploy("a/more", "x") },
 		"higher maximum": func(w *testServer) { w.deploy("a/"+settingsFile, "max_processes: 2") },
-		"trial":          func(w *testServer) { w.has(w.try("a", "1"), "ready") },
+		"trial":          func(w *testServer) { w.contains(w.try("a", "1"), "ready") },
 		"reload": func(w *testServer) {
-			w.has(w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`), "restarted")
+			w.contains(w.api("POST", "reload", `{"document": "a", "timeout_seconds": 99}`), "restarted")
 		},
 		"secret":       func(w *testServer) { w.giveSecret("new") },
 		"idle stop":    func(w *testServer) { w.wait(15 * time.Minute) },
@@ -44,7 +44,7 @@ func TestProcessesOfASingleAppNeverOverlap(t *testing.T) {
 				w.startSingle("stops slowly")
 				replace(w)
 				w.wait(2 * time.Second)
-				w.has(w.get("ben", "/a/"), "200", "process 2.")
+				w.contains(w.get("ben", "/a/"), "200", "process 2.")
 				w.equal("starts beside another process", w.overlaps.Load(), 0)
 			})
 		})
@@ -60,15 +60,15 @@ func TestSingleAppReturnsToItsPreviousVersionAndStaysThere(t *testing.T) {
 		c := w.socket("ada", "a")
 		w.wait(time.Hour)
 		w.echo(c)
-		w.has(w.get("ben", "/a/"), "one in process 3.")
+		w.contains(w.get("ben", "/a/"), "one in process 3.")
 
 		// A request during a trial waits for its result, and does not stop it.
 		w.deploy("a/main", "hangs")
 		w.wait(3 * time.Minute)
 		w.trial("a", "1")
 		w.wait(10 * time.Second)
-		w.has(w.get("ben", "/a/"), "one in process 7.")
-		w.has(w.try("a", "1"), "failed", "start_timeout")
+		w.contains(w.get("ben", "/a/"), "one in process 7.")
+		w.contains(w.try("a", "1"), "failed", "start_timeout")
 		w.equal("starts beside another process", w.overlaps.Load(), 0)
 	})
 }
@@ -78,9 +78,9 @@ func TestSingleAppFinishesItsComputationBeforeItSaves(t *testing.T) {
 		w.startSingle("finishes its work")
 		testkit.OK(w, w.socket("ada", "a").Write(w.Context(), websocket.MessageText, []byte("2m")))
 		w.deploy("a/main", "two")
-		w.has(w.get("ben", "/a/"), "two in process 2.")
-		w.has(w.api("GET", "log?document=a", ""), "saved", "!was killed")
-		w.has(w.api("GET", "documents", ""), "!was killed")
+		w.contains(w.get("ben", "/a/"), "two in process 2.")
+		w.contains(w.api("GET", "log?document=a", ""), "saved").lacks("was killed")
+		w.lacks(w.api("GET", "documents", ""), "was killed")
 	})
 }
 
@@ -88,8 +88,8 @@ func TestSingleAppThatHasClosedItsPortGetsTimeToSave(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.startSingle("waits for a thread")
 		w.deploy("a/main", "two")
-		w.has(w.get("ben", "/a/"), "two in process 2.")
-		w.has(w.api("GET", "log?document=a", ""), "saved", "!was killed")
+		w.contains(w.get("ben", "/a/"), "two in process 2.")
+		w.contains(w.api("GET", "log?document=a", ""), "saved").lacks("was killed")
 	})
 }
 
@@ -101,11 +101,11 @@ func TestKillOfASingleAppIsReportedAfterTheDeployment(t *testing.T) {
 			}
 			w.deploy("a/main", "two")
 			w.wait(downtime + 2*fakeStart)
-			w.has(w.page("ben", "/a/"), "two in process 2.")
-			w.has(w.api("GET", "log?document=a", ""), "was killed")
-			w.has(w.api("GET", "documents", ""), "was killed")
+			w.contains(w.page("ben", "/a/"), "two in process 2.")
+			w.contains(w.api("GET", "log?document=a", ""), "was killed")
+			w.contains(w.api("GET", "documents", ""), "was killed")
 			w.wait(crashWarning)
-			w.has(w.api("GET", "documents", ""), "!was killed")
+			w.lacks(w.api("GET", "documents", ""), "was killed")
 		})
 	}
 }
@@ -116,7 +116,7 @@ func TestAppWithoutADataFolderKeepsItsPagesDuringADeployment(t *testing.T) {
 		c := w.socket("ada", "a")
 		w.deploy("a/main", "two")
 		w.wait(10 * time.Second)
-		w.has(w.get("ben", "/a/"), "two in")
+		w.contains(w.get("ben", "/a/"), "two in")
 		w.echo(c)
 	})
 }

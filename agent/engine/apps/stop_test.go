@@ -80,9 +80,9 @@ func TestPlannedStopWaitsUntilAnAppWithDataIsAtRest(t *testing.T) {
 					begin(w)
 					stop(w)
 					w.wait(100 * time.Second)
-					w.has(w.api("GET", "log?document=a", ""), "!stopped")
+					w.lacks(w.api("GET", "log?document=a", ""), "stopped")
 					w.wait(35 * time.Second)
-					w.has(w.api("GET", "log?document=a", ""), "[1] usher: stopped", "!was cut", "!still working")
+					w.contains(w.api("GET", "log?document=a", ""), "[1] usher: stopped").lacks("was cut", "still working")
 				})
 			})
 		}
@@ -102,8 +102,8 @@ func TestPlannedStopDoesNotWaitForPagesOrStreams(t *testing.T) {
 		}()
 		w.deploy("a/main", "two")
 		w.wait(chattyFor + 2*fakeStart)
-		w.has(w.page("ben", "/a/"), "two in process 2.")
-		w.has(w.api("GET", "documents", ""), "!still working")
+		w.contains(w.page("ben", "/a/"), "two in process 2.")
+		w.lacks(w.api("GET", "documents", ""), "still working")
 	})
 }
 
@@ -113,8 +113,8 @@ func TestStopOfABusyProcessIsReported(t *testing.T) {
 		w.compute(time.Hour)
 		w.deploy("a/main", "two")
 		w.wait(busyGrace - exitGrace)
-		w.has(w.api("GET", "log?document=a", ""), "was cut", "still working")
-		w.has(w.api("GET", "documents", ""), "still working")
+		w.contains(w.api("GET", "log?document=a", ""), "was cut", "still working")
+		w.contains(w.api("GET", "documents", ""), "still working")
 	})
 }
 
@@ -141,10 +141,10 @@ func TestProcessThatWorksIsNotUnused(t *testing.T) {
 				w.returning("ada", "/a/")
 				test.work(w)
 				w.wait(max(test.lasts, 7*time.Minute) - 30*time.Second)
-				w.has(w.api("GET", "log?document=a", ""), "![1] usher: stopped")
+				w.lacks(w.api("GET", "log?document=a", ""), "[1] usher: stopped")
 				if w.wait(time.Minute); test.lasts > 0 {
-					w.has(w.api("GET", "log?document=a", ""), "[1] usher: stopped")
-					w.has(w.api("GET", "documents", ""), map[bool]string{false: "!"}[test.warns]+"still working")
+					w.contains(w.api("GET", "log?document=a", ""), "[1] usher: stopped")
+					w.containsIf(test.warns, w.api("GET", "documents", ""), "still working")
 				}
 			})
 		})
@@ -158,7 +158,7 @@ func TestScheduledReloadWaitsForThePagesOfAnAppWithData(t *testing.T) {
 			w.startSingle("one")
 			c, began := w.socket("ada", "a"), time.Now()
 			defer time.AfterFunc(closedAfter, func() { c.CloseNow() }).Stop()
-			w.has(w.api("POST", "reload", `{"document": "a", "task": "load", "timeout_seconds": 3600}`), "restarted")
+			w.contains(w.api("POST", "reload", `{"document": "a", "task": "load", "timeout_seconds": 3600}`), "restarted")
 			w.equal(fmt.Sprint("wait for a page that closes after ", closedAfter), time.Since(began).Truncate(socketGrace), begins)
 		})
 	}
@@ -170,9 +170,9 @@ func TestLoadReportSaysWhichAppUsesTheCPU(t *testing.T) {
 		w.wait(time.Second / 2) // The usage must not change at the moment of a measurement.
 		w.burn(2 * time.Minute)
 		w.wait(time.Minute)
-		w.has(w.api("GET", "load", ""), `"cpu_percent":33`)
+		w.contains(w.api("GET", "load", ""), `"cpu_percent":33`)
 		w.wait(2 * time.Minute)
-		w.has(w.api("GET", "load", ""), "!cpu_percent")
+		w.lacks(w.api("GET", "load", ""), "cpu_percent")
 	})
 }
 
@@ -206,7 +206,7 @@ func TestAppWithDataIsNotAtRestWhileItChangesThatData(t *testing.T) {
 				}
 
 				w.wait(2 * quietFor)
-				w.has(w.appLog(), "[1] usher: stopped", "!still working")
+				w.contains(w.appLog(), "[1] usher: stopped").lacks("still working")
 			})
 		})
 	}
@@ -247,7 +247,7 @@ func TestAppWhoseTimerKeepsSavingServesUntilItIsReplacedAfterAMinute(t *testing.
 				t.Fatalf("after %v, a request got %q in %v, want a response within seconds", asked.Sub(began), got, time.Since(asked))
 			}
 		}
-		w.has(w.appLog(), "[1] usher: stopped", "still working")
+		w.contains(w.appLog(), "[1] usher: stopped", "still working")
 	})
 }
 
@@ -258,7 +258,7 @@ func TestTimerThatKeepsSavingDoesNotDelayTheStopOfAnIdleProcess(t *testing.T) {
 		w.get("program", "/a/")
 
 		w.wait(time.Minute + 3*time.Second)
-		w.has(w.appLog(), "[1] usher: stopped", "!still working")
+		w.contains(w.appLog(), "[1] usher: stopped").lacks("still working")
 	})
 }
 

@@ -35,8 +35,8 @@ func (w *testServer) try(app, id string) string {
 func TestTrialStartsTheFilesThatAreInTheFolderNow(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.write("a/main", "one", "b/main", "other")
-		w.has(w.try("a", "1"), "ready")
-		w.has(w.try("a", "1"), "ready")
+		w.contains(w.try("a", "1"), "ready")
+		w.contains(w.try("a", "1"), "ready")
 		w.wait(2 * time.Second)
 		w.equal("starts and running processes of an idle app", fmt.Sprint(w.starts.Load(), w.alive.Load()), "1 0")
 
@@ -45,10 +45,10 @@ func TestTrialStartsTheFilesThatAreInTheFolderNow(t *testing.T) {
 		w.api("POST", "changed", "{}")
 		w.wait(time.Millisecond)
 		w.write("a/main", "exits")
-		w.has(w.try("a", "2"), "failed exit status 1", "there is no package", "!harmless")
-		w.has(w.get("ada", "/a/"), "one in")
+		w.contains(w.try("a", "2"), "failed exit status 1", "there is no package").lacks("harmless")
+		w.contains(w.get("ada", "/a/"), "one in")
 		w.write("a/usher-app.yaml", "kind: unknown")
-		w.has(w.try("a", "3"), `failed usher-app.yaml: this node has no kind "unknown"`)
+		w.contains(w.try("a", "3"), `failed usher-app.yaml: this node has no kind "unknown"`)
 		w.equal("the trial of a missing app", w.trial("c", "1").State, api.TrialWaiting)
 	})
 }
@@ -56,10 +56,10 @@ func TestTrialStartsTheFilesThatAreInTheFolderNow(t *testing.T) {
 func TestTrialRetriesAFailedVersionAndReplacesProcesses(t *testing.T) {
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "one")
-		w.has(w.get("ada", "/a/"), "process 1.")
+		w.contains(w.get("ada", "/a/"), "process 1.")
 		w.broken.Store(true)
-		w.has(w.try("a", "1"), "failed")
-		w.has(w.get("ben", "/a/"), "process 1.")
+		w.contains(w.try("a", "1"), "failed")
+		w.contains(w.get("ben", "/a/"), "process 1.")
 		w.broken.Store(false)
 
 		// Two trials share a process, and need no polling.
@@ -67,7 +67,7 @@ func TestTrialRetriesAFailedVersionAndReplacesProcesses(t *testing.T) {
 		w.trial("a", "3")
 		w.wait(15 * time.Second)
 		w.equal("the trials", w.trial("a", "2").State+" "+w.trial("a", "3").State, "ready ready")
-		w.has(w.get("eve", "/a/"), "process 3.")
+		w.contains(w.get("eve", "/a/"), "process 3.")
 		w.equal("starts", w.starts.Load(), 3)
 	})
 }
@@ -78,7 +78,7 @@ func TestTrialThatIsUnloadedIsSkipped(t *testing.T) {
 		w.trial("a", "1")
 		w.wait(10 * time.Second)
 		w.api("POST", "unload", `{"document": "a"}`)
-		w.has(w.try("a", "1"), "skipped")
+		w.contains(w.try("a", "1"), "skipped")
 	})
 }
 
@@ -108,19 +108,19 @@ func TestTrialWithoutAnIDReportsWhetherTheFilesHaveEverStarted(t *testing.T) {
 			w.equal("starts "+what, w.starts.Load(), before)
 		}
 		w.deploy("a/main", "one")
-		w.has(w.try("a", "1"), "ready")
+		w.contains(w.try("a", "1"), "ready")
 		w.wait(5 * time.Second)
 		w.broken.Store(true)
-		w.has(w.try("a", "2"), "failed")
+		w.contains(w.try("a", "2"), "failed")
 		known("after a failed restart", api.TrialReady)
 		w.write("a/main", "two")
 		known("of files that the engine has not seen yet", api.TrialWaiting)
 		w.deploy()
 		known("of an untested version", api.TrialWaiting)
-		w.has(w.try("a", "3"), "failed")
+		w.contains(w.try("a", "3"), "failed")
 		known("of a failed version", api.TrialFailed)
 		w.broken.Store(false)
-		w.has(w.try("a", "4"), "ready")
+		w.contains(w.try("a", "4"), "ready")
 		known("after a successful retry", api.TrialReady)
 		w.deploy("a/usher-app.yaml", "kind: unknown")
 		known("of files that are no app", api.TrialFailed)

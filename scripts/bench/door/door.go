@@ -118,9 +118,9 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		return err
 	}
 	if d.paired {
-		return d.Finish(d.facts(ctx), []report.Table{d.compared()}, d.goalsOfPair()...)
+		return d.Finish(d.facts(ctx), []report.Table{d.compared()}, append(d.goalsOfPair(), d.results.undisturbed())...)
 	}
-	return d.Finish(d.facts(ctx), d.tables(), d.goals()...)
+	return d.Finish(d.facts(ctx), d.tables(), append(d.goals(), d.results.undisturbed())...)
 }
 
 // measure runs all rounds.
@@ -301,7 +301,6 @@ func (d *driver) facts(ctx context.Context) []string {
 		fmt.Sprintf("%d rounds of %s per measurement after %s of warm-up, in turns of %s; %d connections or messages in flight",
 			d.rounds, d.time, d.warmUp, shortTurn, d.connections),
 		fmt.Sprintf("at most %d descriptors per process, which allows %d users per proxy", d.descriptors, d.users()),
-		fmt.Sprintf("peak use of the proxy's core by other processes: %.0f %%", 100*d.results.disturbed()),
 	}
 }
 

@@ -38,9 +38,6 @@ func (s sample) with(o sample) sample {
 	}
 }
 
-// maxOthers is the share of the proxy's core that other processes may use. Beyond it, they evict the proxy's caches.
-const maxOthers = 0.2
-
 // check returns an error if s cannot be a right result of the workload.
 func (w work) check(s sample) error {
 	switch {
@@ -48,8 +45,6 @@ func (w work) check(s sample) error {
 		return errors.New("no request was completed")
 	case w.figure(s) <= 0:
 		return fmt.Errorf("%.0f %s each cannot be right", w.figure(s), w.unit())
-	case s.Others > maxOthers:
-		return fmt.Errorf("other processes used %.0f %% of its core: measure on an idle machine", 100*s.Others)
 	}
 	return nil
 }
@@ -96,14 +91,22 @@ func (r results) figures(proxy string, w work) []float64 {
 	return out
 }
 
-// disturbed returns the largest fraction of the proxy's core that other processes used in any sample.
-func (r results) disturbed() (most float64) {
-	for _, all := range r {
+// maxOthers is the share of the proxy's core that other processes may use. Beyond it, they evict the proxy's caches.
+const maxOthers = 0.2
+
+// undisturbed returns a goal that is missed if other processes have shared the core of any proxy in most rounds of a workload.
+func (r results) undisturbed() report.Goal {
+	g := report.Goal{Name: "use of the proxy's core by other processes", Limit: 100 * maxOthers, Unit: " %"}
+	for key, all := range r {
+		var shares []float64
 		for _, s := range all {
-			most = max(most, s.Others)
+			shares = append(shares, 100*s.Others)
+		}
+		if share := report.Median(shares); share > g.Value {
+			g.Value, g.Note = share, "most for "+key[0]+" in "+key[1]
 		}
 	}
-	return most
+	return g
 }
 
 // tables returns a table of the medians and each round's result.

@@ -44,21 +44,33 @@ func TestDoorGoalIsSkippedIfItsProxyWasNotMeasured(t *testing.T) {
 	}
 }
 
-func TestImpossibleOrDisturbedSampleFailsTheMeasurement(t *testing.T) {
+func TestImpossibleSampleFailsTheMeasurement(t *testing.T) {
 	for name, tc := range map[string]struct {
 		kind    kind
 		sample  sample
 		isValid bool
 	}{
-		"requests":          {requests, sample{Requests: 9, CPU: time.Second, Others: 0.05}, true},
+		"requests":          {requests, sample{Requests: 9, CPU: time.Second}, true},
 		"no requests":       {requests, sample{CPU: time.Second}, false},
 		"no CPU time":       {requests, sample{Requests: 9}, false},
-		"a shared core":     {requests, sample{Requests: 9, CPU: time.Second, Others: 0.6}, false},
 		"memory":            {idle, sample{Requests: 9, Bytes: 9000}, true},
 		"memory that falls": {idle, sample{Requests: 9, Bytes: -3016}, false},
 	} {
 		if err := (work{kind: tc.kind}).check(tc.sample); (err == nil) != tc.isValid {
 			t.Errorf("%s: check = %v, want valid = %t", name, err, tc.isValid)
+		}
+	}
+}
+
+func TestSharedCoreFailsTheMeasurementUnlessItIsAnOutlier(t *testing.T) {
+	for want, shares := range map[string][]float64{"reached": {0.01, 0.6, 0.02}, "MISSED": {0.6, 0.01, 0.3}} {
+		r := results{}
+		for _, share := range shares {
+			r.add(usherName, getName, sample{})
+			r.add(nginxName, manyName, sample{Others: share})
+		}
+		if got := r.undisturbed().Verdict(); got != want {
+			t.Errorf("with the shares %v, the verdict is %s, want %s", shares, got, want)
 		}
 	}
 }

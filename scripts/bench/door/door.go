@@ -118,9 +118,9 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		return err
 	}
 	if d.paired {
-		return d.Finish(d.facts(ctx), []report.Table{d.compared()}, append(d.goalsOfPair(), d.results.undisturbed())...)
+		return d.Finish(d.facts(ctx), []report.Table{d.compared()}, append(d.goalsOfPair(), d.undisturbed())...)
 	}
-	return d.Finish(d.facts(ctx), d.tables(), append(d.goals(), d.results.undisturbed())...)
+	return d.Finish(d.facts(ctx), d.tables(), append(d.goals(), d.undisturbed())...)
 }
 
 // measure runs all rounds.
@@ -267,6 +267,9 @@ func (d *driver) task(w work, p proxy, t target) task {
 	return out
 }
 
+// backendName is the name by which agents find the backend's process.
+const backendName = "door-backend"
+
 func (d *driver) startBackend(ctx context.Context) (*cluster.Process, error) {
 	ports, err := cluster.FreePorts(ctx, 1)
 	if err != nil {
@@ -276,8 +279,13 @@ func (d *driver) startBackend(ctx context.Context) (*cluster.Process, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find this program: %w", err)
 	}
+	named := filepath.Join(d.dir, backendName)
+	if err := os.Symlink(self, named); err != nil {
+		return nil, fmt.Errorf("name the backend: %w", err)
+	}
+
 	p := &cluster.Process{
-		Name: "backend", Args: []string{self, "door", "backend", ports[0]}, Env: []string{"GOMAXPROCS=1"},
+		Name: "backend", Args: []string{named, "door", "backend", ports[0]}, Env: []string{"GOMAXPROCS=1"},
 		Log: filepath.Join(d.dir, "backend.log"),
 	}
 	if err := pinned(loadCore, p.Start); err != nil {

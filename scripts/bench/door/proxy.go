@@ -108,6 +108,9 @@ func (d *driver) open(ctx context.Context, p proxy, s proxySetup, dir string) (t
 // first. No feature of the door is disabled, not even connection limits.
 func (d *driver) openUsher(ctx context.Context, p proxy, s proxySetup, dir string) (t target, err error) {
 	cfg := cluster.Config{Binary: p.binary, Dir: dir, Nodes: s.Agents, Engines: []string{"bench=http://" + d.engine}}
+	// A search by port would read the tens of thousands of closed sockets that an earlier workload has left. That takes half a second, and
+	// its garbage is freed while memory is being measured.
+	cfg.Flags = []string{"--engine-process", backendName}
 	if p.name == aloneName {
 		cfg.Nodes = 1
 	}
@@ -116,7 +119,7 @@ func (d *driver) openUsher(ctx context.Context, p proxy, s proxySetup, dir strin
 		cfg.Env = []string{"GOGC=5"}
 	}
 	if s.TLS {
-		cfg.Flags = []string{"--door-cert", d.certificate.Cert, "--door-key", d.certificate.Key}
+		cfg.Flags = append(cfg.Flags, "--door-cert", d.certificate.Cert, "--door-key", d.certificate.Key)
 	}
 	c, err := cluster.Open(ctx, cfg)
 	if err != nil {

@@ -95,9 +95,14 @@ func (r results) figures(proxy string, w work) []float64 {
 const maxOthers = 0.2
 
 // undisturbed returns a goal that is missed if other processes have shared the core of any proxy in most rounds of a workload.
-func (r results) undisturbed() report.Goal {
+func (d *driver) undisturbed() report.Goal {
 	g := report.Goal{Name: "use of the proxy's core by other processes", Limit: 100 * maxOthers, Unit: " %"}
-	for key, all := range r {
+	for key, all := range d.results {
+		// A proxy that splices large bodies leaves work to interrupts, which the kernel does not count as that of its process.
+		if slices.ContainsFunc(d.works, func(w work) bool { return w.name == key[1] && w.body+w.size >= mib }) {
+			continue
+		}
+
 		var shares []float64
 		for _, s := range all {
 			shares = append(shares, 100*s.Others)

@@ -69,7 +69,7 @@ func TestSharedCoreFailsTheMeasurementUnlessItIsAnOutlier(t *testing.T) {
 			r.add(usherName, getName, sample{})
 			r.add(nginxName, manyName, sample{Others: share})
 		}
-		if got := r.undisturbed().Verdict(); got != want {
+		if got := (&driver{results: r}).undisturbed().Verdict(); got != want {
 			t.Errorf("with the shares %v, the verdict is %s, want %s", shares, got, want)
 		}
 	}

@@ -193,8 +193,8 @@ func TestMalformedRequestFailsOnlyItsOwnStream(t *testing.T) {
 
 func TestWebSocketPassesBytesAndClosesCleanly(t *testing.T) {
 	handler := func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet || r.Header.Get("Upgrade") != "websocket" || r.Header.Get("Sec-Websocket-Key") == "" {
-			t.Errorf("the request is %s with %v, want a GET with Upgrade and a key", r.Method, r.Header)
+		if r.Method != http.MethodGet || r.Header.Get("Upgrade") != "websocket" || len(r.Header["Sec-Websocket-Key"]) != 1 {
+			t.Errorf("the request is %s with %v, want a GET with Upgrade and one key", r.Method, r.Header)
 		}
 		nc, rw, err := http.NewResponseController(w).Hijack()
 		if err != nil {
@@ -215,7 +215,7 @@ func TestWebSocketPassesBytesAndClosesCleanly(t *testing.T) {
 	}
 	withServer(t, handler, nil, func(u *frameClient) {
 		u.head(1, false, ":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: /ws",
-			"sec-websocket-version: 13")
+			"sec-websocket-version: 13", "sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==") // as Node.js sends it
 		if a := u.answer(1); len(a.heads) != 1 || a.field(":status") != "200" || a.field("sec-websocket-accept") != "" || a.ended {
 			t.Fatalf("handshake response = %+v, want an open 200 without Sec-WebSocket-Accept", a)
 		}

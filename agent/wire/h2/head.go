@@ -103,6 +103,10 @@ func (h *head) plain(f hpack.HeaderField) {
 		}
 		h.host = f.Value
 		return
+	case "sec-websocket-key":
+		if h.isConnect() { // RFC 8441 5 has no key, but Node.js sends one, and appendRequest adds its own.
+			return
+		}
 	case "cookie":
 		if len(h.cookie) > 0 {
 			h.cookie = append(h.cookie, "; "...)

@@ -23,7 +23,7 @@ func waitListed(c *Cluster) {
 	})
 }
 
-func TestThreeNodesSurviveAFailureAsSoonAsTheyAreListed(t *testing.T) {
+func TestThreeNodesSurviveAFailureMomentsAfterTheyAreListed(t *testing.T) {
 	t.Parallel()
 	// Replication and the promotions begin when a node is listed, so they cannot have ended in the same instant.
 	const promotions = 50 * time.Millisecond

@@ -8,8 +8,8 @@
 //	overview   the status and warnings of the cluster
 //	safeguard  decides when the command, the console and a cluster file ask or warn
 //
-// The remaining routes are grouped by subject in the packages access, cluster, files, licenses, removal, sessions, signin and
-// tasks. Each has a Deps type and a Routes function or method, which New combines into one route table. To add a route, add a row to its
+// The remaining routes are grouped by subject in the packages access, applications, apps, cluster, files, licenses, removal, sessions,
+// signin and tasks. Each has a Routes function or method, which New combines into one route table. To add a route, add a row to its
 // subject's table, and its permissions to accessTable in routes_test.go.
 //
 // The tests in this directory run the whole API on three nodes. Tests that need no server are next to their code.
@@ -31,6 +31,8 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/alerts"
+	"github.com/ushercluster/usher/agent/admin/applications"
+	"github.com/ushercluster/usher/agent/admin/apps"
 	"github.com/ushercluster/usher/agent/admin/cluster"
 	"github.com/ushercluster/usher/agent/admin/clusterfile"
 	"github.com/ushercluster/usher/agent/admin/files"
@@ -175,9 +177,9 @@ type Config struct {
 	// Files gives access to this node's library replicas.
 	Files files.Files
 	// Homes finds and claims the homes of documents.
-	Homes sessions.Homes
+	Homes apps.Homes
 	// Pauses stops the apps on this node while their data is changed.
-	Pauses files.Pauses
+	Pauses apps.Pauses
 	// AppData returns the name of the library in which this node's apps keep their data, or "".
 	AppData func() string
 
@@ -215,8 +217,8 @@ type Config struct {
 type Server struct {
 	*rest.Server
 	overview *overview.Service
-	Alerts   *alerts.Service  // notifies the receivers of warnings; the agent must run its methods Watch and Lead
-	Secrets  sessions.Courier // delivers the secrets of apps; the agent must run it
+	Alerts   *alerts.Service // notifies the receivers of warnings; the agent must run its methods Watch and Lead
+	Secrets  apps.Courier    // delivers the secrets of apps; the agent must run it
 }
 
 // New returns a server that is not listening yet: see ServeLocal, ServeTCP and ServePeers.
@@ -232,7 +234,7 @@ func New(cfg Config) *Server {
 		Backend: cfg.Backend, Statistics: cfg.Figures, Now: cfg.Now, Log: cfg.Log, Tasks: index, AwaitTest: alerts.AwaitTest,
 		Warnings: []func(overview.State) []api.Warning{
 			index.Warnings, files.Warnings, access.Warnings, alerts.Warnings, cluster.CertificateWarnings,
-			sessions.Warnings(cfg.Inventory), sessions.HTTPSWarnings(cfg.TLSPort), sessions.RouteWarnings,
+			apps.Warnings(cfg.Inventory), applications.HTTPSWarnings(cfg.TLSPort), applications.RouteWarnings,
 		},
 		LicenseWarnings: licenses.Warnings,
 	})
@@ -248,11 +250,16 @@ func New(cfg Config) *Server {
 		TLSPort: cfg.TLSPort,
 	})
 	sessionDeps := sessions.Deps{
-		SessionsFrom: cfg.SessionsFrom,
-		Overview:     summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway, TryEngines: cfg.TryEngines,
-		Inventory: cfg.Inventory, Engines: cfg.Engines, TLSPort: cfg.TLSPort, Files: cfg.Files, Seal: cfg.Seal,
-		ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems, Homes: cfg.Homes,
-		AppData: cfg.AppData, PageLife: cfg.PageLife,
+		Overview: summary, SessionsFrom: cfg.SessionsFrom, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway,
+		Inventory: cfg.Inventory, Engines: cfg.Engines, ValidateRule: cfg.ValidateRule, PageLife: cfg.PageLife,
+	}
+	applicationDeps := applications.Deps{
+		Overview: summary, ValidateApplication: cfg.ValidateApplication, TryEngines: cfg.TryEngines, HostProblems: cfg.HostProblems,
+		TLSPort: cfg.TLSPort,
+	}
+	deployed := &apps.Service{
+		Overview: summary, Applications: applicationDeps, Engines: cfg.Engines, Files: cfg.Files, Homes: cfg.Homes, Pauses: cfg.Pauses,
+		AppData: cfg.AppData, Seal: cfg.Seal,
 	}
 	accessDeps := access.Deps{
 		Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider,
@@ -270,16 +277,14 @@ func New(cfg Config) *Server {
 			Open: cfg.Open,
 		}),
 		sessions.Routes(sessionDeps),
+		applications.Routes(applicationDeps),
+		deployed.Routes(),
 		tasks.Routes(tasks.Deps{
 			Overview: summary, Index: index, ValidateTask: cfg.ValidateTask, NextDue: cfg.NextDue, WaitReason: cfg.WaitReason,
 			TaskPlaces: cfg.TaskPlaces, TaskGroup: cfg.TaskGroup, Output: cfg.Output, Files: cfg.Files, Seal: cfg.Seal,
 		}),
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
-		files.Routes(files.Deps{
-			Files: cfg.Files, ScanApp: sessionDeps.ScanApp, Pauses: cfg.Pauses, DataLibrary: sessionDeps.DataLibrary,
-			RefreshEngine: sessionDeps.RefreshEngine, EnginesKnowReadOnly: sessionDeps.EnginesKnowReadOnly,
-			SavedFolders: sessionDeps.SavedFolders,
-		}),
+		files.Routes(files.Deps{Files: cfg.Files, Apps: deployed}),
 		access.Routes(accessDeps),
 		clusterfile.Routes(clusterfile.Deps{
 			Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask,
@@ -292,9 +297,9 @@ func New(cfg Config) *Server {
 		Console: cfg.Console, Endings: sessionDeps.Endings, OutOfContact: accessDeps.OutOfContact,
 		Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
 		Opened: cfg.Opened, TLSPort: cfg.TLSPort, StatusDigest: summary.StatusDigest, Documents: sessionDeps.DocumentKeys,
-		Checks: []rest.Check{cfg.checkPorts, sessions.EngineReviewer{Overview: summary, TryEngines: cfg.TryEngines}.Judge, removals.Judge},
+		Checks: []rest.Check{cfg.checkPorts, applications.EngineReviewer{Overview: summary, TryEngines: cfg.TryEngines}.Judge, removals.Judge},
 	}, routes)
-	courier := sessions.Courier{
+	courier := apps.Courier{
 		Backend: cfg.Backend, Engines: cfg.Engines, Open: cfg.Open, Notices: cfg.Notices, Now: cfg.Now, Log: cfg.Log,
 		DemoEngine: cfg.DemoEngine,
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/cmd/usher/internal/access"
+	"github.com/ushercluster/usher/cmd/usher/internal/applications"
 	"github.com/ushercluster/usher/cmd/usher/internal/apps"
 	"github.com/ushercluster/usher/cmd/usher/internal/cluster"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -73,7 +74,8 @@ func addCommands(h *machine.Host) {
 			command.Group("Get started", operate[:watched]...),
 			command.Group("Manage this machine", node[started:]...),
 			command.Group("Operate the cluster", operate[watched:]...),
-			command.Group("Serve applications", append([]*cli.Command{apps.Command(p)}, sessions.Commands(p)...)...),
+			command.Group("Serve applications", apps.Command(p), applications.Command(p)),
+			command.Group("Serve applications", sessions.Commands(p)...),
 			command.Group("Control access", append(access.Commands(p), licenses.Command(p))...),
 			command.Group("Schedule tasks", tasks.Commands(p)...),
 			command.Group("Replicate files", files.Commands(p)...),

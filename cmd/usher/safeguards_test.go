@@ -69,24 +69,24 @@ var (
 
 func applicationSafeguards() []safeguard {
 	return []safeguard{{
-		name: "an application is removed", from: "sessions.applicationRemove console.deleteApplicationDialog",
+		name: "an application is removed", from: "applications.applicationRemove console.deleteApplicationDialog",
 		command: shows(typed("application remove wiki"), "remove application wiki", asksFirst),
 		console: shows(opened("applications/wiki/delete"), "Delete the application wiki?"),
 		file:    shows(applied("applications: {}", "--prune", "--dry-run"), "- applications/wiki"),
 	}, {
-		name: "anyone can open a new application", from: "sessions.PrintAudience",
+		name: "anyone can open a new application", from: "applications.PrintAudience",
 		command: shows(script("application add docs --host docs.internal --engines docs"), "who can open application docs: anyone"),
 		console: shows(opened("applications"), "anyone"),
 		file:    shows(applied(`applications: {docs: {hosts: [docs.internal], engine_urls: ["http://127.0.0.1:3000"]}}`), "needs no sign-in"),
 	}, {
-		name: "the terms of Let's Encrypt", from: "sessions.acceptTerms console.putApplication",
+		name: "the terms of Let's Encrypt", from: "applications.acceptTerms console.putApplication",
 		command: shows(script("application set wiki --host wiki.example.com --https"), "--accept-terms", "exit 2"),
 		console: shows(opened("applications/wiki/edit"), `name="terms"`),
 		file:    because("nothing is ordered unless the file itself sets acme.accept_terms"),
 	}, {
 		name: "a private CA replaces a certificate, or gets a new root",
-		from: "sessions.PrepareCertificates sessions.findRoot sessions.Await sessions.ConfirmNewRoot sessions.createRoot " +
-			"sessions.prepareWiderRoot cluster.rotatePrivateCAs cluster.privateRoots",
+		from: "applications.PrepareCertificates applications.findRoot applications.Await applications.ConfirmNewRoot applications.createRoot " +
+			"applications.prepareWiderRoot cluster.rotatePrivateCAs cluster.privateRoots",
 		command: ownGuard, console: noForm, file: notFiled,
 	}, {
 		name: "a certificate or a private CA is deleted", from: "cluster.certificateRemove console.deleteCertificateDialog", given: withHTTPS,
@@ -303,7 +303,7 @@ const passOn = "command.ask command.caution command.AnnounceEnding command.Annou
 	"console.useProvider console.userSaved "
 
 // notSafeguards lists the functions that print or refuse something without guarding a change.
-const notSafeguards = passOn + "sessions.WarnOfDefault access.grantAdd access.addLocalProvider console.putGrant " +
+const notSafeguards = passOn + "sessions.warnOfDefault access.grantAdd access.addLocalProvider console.putGrant " +
 	"console.newUserToken console.removeDetailsDialog " +
 	"command.Confirm command.Warn command.Run output.Warnings apps.follow cluster.printWarnings cluster.warningTest cluster.watchMembers " +
 	"licenses.printNotes licenses.printUnknown licenses.licenseSign " +

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/alerts"
+	"github.com/ushercluster/usher/agent/admin/applications"
 	"github.com/ushercluster/usher/agent/admin/cluster"
 	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/rest"
@@ -252,7 +253,7 @@ func removeSetting(p *planner, key string) error {
 }
 
 func applicationOf(v fsm.View, a *fsm.Application) any {
-	out := sessions.ApplicationSpec(a)
+	out := applications.Spec(a)
 	if hasGrants(v, a.Name) {
 		out.Settings[signInAccess] = v.Access(a)
 	}
@@ -266,7 +267,7 @@ type applicationEntry struct {
 }
 
 func putApplication(p *planner, name string, in applicationEntry) error {
-	v, row := p.draft.View(), sessions.ApplicationRow(name, in.ApplicationSpec)
+	v, row := p.draft.View(), applications.Row(name, in.ApplicationSpec)
 	old := v.Application(name)
 	stored := cmp.Or(old, &fsm.Application{})
 

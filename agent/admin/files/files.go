@@ -24,21 +24,17 @@ import (
 
 // Deps holds the dependencies of this package. All are required. admin.Config describes those that the agent provides.
 type Deps struct {
-	Files  Files
-	Pauses Pauses
+	Files Files
+	Apps  Apps
+}
 
-	// DataLibrary returns the name of the library in which apps keep their data. It may query other nodes.
-	DataLibrary func(*rest.Call) string
-	// ScanApp makes the engines take an app's files as of a revision and, with drop, stop and forget its earlier versions. It returns the
-	// running nodes that have not done that yet.
-	ScanApp func(c *rest.Call, app string, revision uint64, drop bool) []api.Ref
-	// RefreshEngine returns the name of the engines that run the scripts of apps.
-	RefreshEngine func(*rest.Call) string
-	// EnginesKnowReadOnly reports whether all running engines for apps can make an app's folder read-only.
-	EnginesKnowReadOnly func(*rest.Call) bool
-	// SavedFolders returns the folders, each after its node's name, in which a deployment of an app has saved files beside its code.
-	// needsData is engine.Trial.NeedsData of any node.
-	SavedFolders func(c *rest.Call, app string, revision uint64) (folders []string, needsData bool)
+// Apps takes part in every change of files, because the files may be an app's code or data. Package apps implements it.
+type Apps interface {
+	// Publish checks the changes, prepares the apps that they affect, and calls Commit.
+	Publish(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, report ProgressFunc) (api.Published, error)
+	// MarkNewApps returns further changes, which make the folders of the apps that changes create read-only. copies are the paths
+	// of the changes whose content comes from another file or version.
+	MarkNewApps(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, copies []string) ([]fsm.FileChange, error)
 }
 
 type handlers struct {
@@ -53,9 +49,7 @@ func Routes(d Deps) []rest.Route {
 		if strings.Contains(routes[i].Pattern, "{name}/") {
 			routes[i].RoleFor = roleForLogs
 		}
-	}
-	routes = slices.Concat(routes, h.appRoutes(), h.appDataRoutes())
-	for i := range routes {
+
 		// These routes read, write or look for the content of files.
 		if routes[i].Role == fsm.RoleAuthor || strings.HasSuffix(routes[i].Pattern, "/missing") {
 			routes[i].Elsewhere = otherReplicas
@@ -130,21 +124,27 @@ func (h *handlers) libraryRoutes() []rest.Route {
 			h.listHeld, rest.WithScope, rest.WithFallback),
 		rest.ShowRoute(one+"/files/{path...}", fsm.RoleViewer, "List the versions of a file, newest first",
 			h.showFile, rest.WithWholeState, rest.WithScope, rest.WithFallback, rest.WithTables(tables)),
-		fileRoute(http.MethodGet, one+"/content/{path...}", "Download a file",
+		TransferRoute(http.MethodGet, one+"/content/{path...}", "Download a file",
 			h.serveFile, rest.WithQuery("revision", "revision of an old version to download instead of the current one")),
-		fileRoute(http.MethodPut, one+"/content/{path...}", "Create or replace a file with the request body",
-			h.putFile, rest.WithCondition, withDiscard),
-		fileRoute(http.MethodDelete, one+"/content/{path...}", "Delete a file; its old versions are kept for a while",
-			h.deleteFile, rest.WithCondition, withDiscard),
-		fileRoute(http.MethodPost, one+"/uploads", "Upload content for a later change", h.uploadFile),
-		fileRoute(http.MethodPost, one+"/changes", "Change several files atomically",
-			h.changeFiles, rest.WithQuery("progress", "stream the progress as JSON lines"), withDiscard),
+		TransferRoute(http.MethodPut, one+"/content/{path...}", "Create or replace a file with the request body",
+			h.putFile, rest.WithCondition, WithDiscard),
+		TransferRoute(http.MethodDelete, one+"/content/{path...}", "Delete a file; its old versions are kept for a while",
+			h.deleteFile, rest.WithCondition, WithDiscard),
+		TransferRoute(http.MethodPost, one+"/uploads", "Upload content for a later change", h.uploadFile),
+		TransferRoute(http.MethodPost, one+"/changes", "Change several files atomically",
+			h.changeFiles, rest.WithQuery("progress", "stream the progress as JSON lines"), WithDiscard),
 	}
 }
 
-// fileRoute returns a route that transfers files. Its bodies have no size limit, and it does not time out while data is flowing.
-func fileRoute(method, pattern, summary string, handle func(*rest.Call), as ...rest.Option) rest.Route {
+// WithDiscard documents the parameter with which a caller consents to the loss of a script's output.
+func WithDiscard(r *rest.Route) {
+	rest.WithQuery(api.ParamDiscardOutput, "make the change even if an app's incremental script loses its output")(r)
+}
+
+// TransferRoute returns a route that transfers files. Its bodies have no size limit, and it does not time out while data is flowing.
+func TransferRoute(method, pattern, summary string, handle func(*rest.Call), as ...rest.Option) rest.Route {
 	r := rest.RawRoute(method, pattern, fsm.RoleAuthor, summary, handle, append(as, rest.WithScope)...)
+	r.Elsewhere = otherReplicas
 	if method != http.MethodGet {
 		r.Kind = fsm.KindPublishFiles
 	}
@@ -152,7 +152,7 @@ func fileRoute(method, pattern, summary string, handle func(*rest.Call), as ...r
 }
 
 func (h *handlers) listUnpublished(c *rest.Call, v fsm.View) (api.List[string], error) {
-	row, err := libraryIn(v, c.Request.PathValue("name"))
+	row, err := FindLibrary(v, c.Request.PathValue("name"))
 	if err != nil {
 		return api.List[string]{}, err
 	}
@@ -162,15 +162,15 @@ func (h *handlers) listUnpublished(c *rest.Call, v fsm.View) (api.List[string], 
 }
 
 func (h *handlers) listHeld(c *rest.Call, v fsm.View) (api.List[api.HeldFile], error) {
-	row, err := libraryIn(v, c.Request.PathValue("name"))
+	row, err := FindLibrary(v, c.Request.PathValue("name"))
 	if err != nil {
 		return api.List[api.HeldFile]{}, err
 	}
-	return api.List[api.HeldFile]{Items: rest.NonNil(h.heldFiles(c, v, row, row.Latest))}, nil
+	return api.List[api.HeldFile]{Items: rest.NonNil(heldFiles(c, h.Files, v, row, row.Latest))}, nil
 }
 
 // heldFiles returns what the nodes with runs hold back once they have reached a revision, as far as the caller may see it.
-func (h *handlers) heldFiles(c *rest.Call, v fsm.View, row *fsm.Library, revision uint64) (out []api.HeldFile) {
+func heldFiles(c *rest.Call, replicas Files, v fsm.View, row *fsm.Library, revision uint64) (out []api.HeldFile) {
 	var nodes []peer.ID
 	alive := aliveNodes(c)
 	for _, replica := range v.Carriers(row.ID()) {
@@ -178,7 +178,7 @@ func (h *handlers) heldFiles(c *rest.Call, v fsm.View, row *fsm.Library, revisio
 			nodes = append(nodes, replica.Node)
 		}
 	}
-	for _, f := range h.Files.Held(c.Ctx, row.ID(), revision, nodes) {
+	for _, f := range replicas.Held(c.Ctx, row.ID(), revision, nodes) {
 		if c.Caller.Scope.IncludesFile(row.Name, f.Path) {
 			out = append(out, api.HeldFile{Node: rest.RefOf(v, f.Node), Path: f.Path, Task: f.Task, Revision: f.Revision})
 		}
@@ -214,14 +214,15 @@ func showLibrary(c *rest.Call) (api.Library, error) {
 	if err != nil {
 		return api.Library{}, err
 	}
-	row, err := libraryIn(v, c.Request.PathValue("name"))
+	row, err := FindLibrary(v, c.Request.PathValue("name"))
 	if err != nil {
 		return api.Library{}, err
 	}
 	return limitReplicas(libraryOf(v, row, aliveNodes(c)), int(limit), c.Self()), nil
 }
 
-func libraryIn(v fsm.View, name string) (*fsm.Library, error) {
+// FindLibrary returns the library with a name, or the problem that there is none.
+func FindLibrary(v fsm.View, name string) (*fsm.Library, error) {
 	if row := v.Library(name); row != nil {
 		return row, nil
 	}
@@ -241,7 +242,7 @@ func requestedLibrary(c *rest.Call) (*fsm.Library, error) {
 	if err != nil {
 		return nil, err
 	}
-	return libraryIn(v, name)
+	return FindLibrary(v, name)
 }
 
 // aliveNodes returns the set of nodes that gossip considers alive or suspect.
@@ -354,7 +355,7 @@ func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
 	if _, err := c.Propose(cmd); err != nil {
 		return api.Library{}, err
 	}
-	row, err := libraryIn(c.View, name)
+	row, err := FindLibrary(c.View, name)
 	if err != nil {
 		return api.Library{}, err
 	}
@@ -374,7 +375,7 @@ func cleanLibrary(c *rest.Call, in api.CleanSpec) (api.Cleaned, error) {
 	if err != nil {
 		return api.Cleaned{}, err
 	}
-	row, err := libraryIn(v, c.Request.PathValue("name"))
+	row, err := FindLibrary(v, c.Request.PathValue("name"))
 	if err != nil {
 		return api.Cleaned{}, err
 	}
@@ -420,17 +421,17 @@ func (h *handlers) confirmFolder(c *rest.Call, in api.ConfirmSpec) (api.Nothing,
 	if err != nil {
 		return api.Nothing{}, err
 	}
-	return api.Nothing{}, filesProblem(c, row, h.Files.Confirm(row.Name, in.PutBack))
+	return api.Nothing{}, ProblemOf(c, row, h.Files.Confirm(row.Name, in.PutBack))
 }
 
 func (h *handlers) showFolder(c *rest.Call, v fsm.View) (api.LibraryFolder, error) {
-	row, err := libraryIn(v, c.Request.PathValue("name"))
+	row, err := FindLibrary(v, c.Request.PathValue("name"))
 	if err != nil {
 		return api.LibraryFolder{}, err
 	}
 	s, err := h.Files.Status(row.ID())
 	if err != nil {
-		return api.LibraryFolder{}, filesProblem(c, row, err)
+		return api.LibraryFolder{}, ProblemOf(c, row, err)
 	}
 	out := api.LibraryFolder{
 		Folder: s.Folder, Missing: rest.NonNil(s.Missing), Aside: []api.AsideFile{}, Problem: s.Problem, Free: s.Free,

@@ -34,7 +34,7 @@ func listFiles(c *rest.Call) (api.List[api.File], error) {
 	if err != nil {
 		return api.List[api.File]{}, err
 	}
-	row, err := libraryIn(v, c.Request.PathValue("name"))
+	row, err := FindLibrary(v, c.Request.PathValue("name"))
 	if err != nil {
 		return api.List[api.File]{}, err
 	}
@@ -137,7 +137,7 @@ func fileOf(v fsm.View, l *fsm.Library, f *fsm.File, version fsm.Version) api.Fi
 
 // fileIn returns the file in the request path. A file outside the caller's scope is reported as not found.
 func fileIn(c *rest.Call, v fsm.View) (*fsm.Library, *fsm.File, error) {
-	row, err := libraryIn(v, c.Request.PathValue("name"))
+	row, err := FindLibrary(v, c.Request.PathValue("name"))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -186,7 +186,7 @@ func browseLibrary(c *rest.Call) (api.List[api.Entry], error) {
 	if err != nil {
 		return api.List[api.Entry]{}, err
 	}
-	row, err := libraryIn(v, c.Request.PathValue("name"))
+	row, err := FindLibrary(v, c.Request.PathValue("name"))
 	if err != nil {
 		return api.List[api.Entry]{}, err
 	}
@@ -269,7 +269,7 @@ func (h *handlers) listMissingFiles(c *rest.Call) (api.List[api.File], error) {
 	if err != nil {
 		return api.List[api.File]{}, err
 	}
-	row, err := libraryIn(v, c.Request.PathValue("name"))
+	row, err := FindLibrary(v, c.Request.PathValue("name"))
 	if err != nil {
 		return api.List[api.File]{}, err
 	}
@@ -325,7 +325,7 @@ func (s *missingSearch) flush() error {
 	}
 	missing, silent, err := s.files.Missing(s.c.Ctx, s.row.ID(), contents)
 	if err != nil {
-		return filesProblem(s.c, s.row, err)
+		return ProblemOf(s.c, s.row, err)
 	}
 	for _, b := range s.batch {
 		if missing[b.version.Content] {

@@ -39,7 +39,7 @@ func (h *handlers) serveFile(c *rest.Call) {
 	}
 	file, err := h.Files.Open(c.Ctx, row.ID(), version.Content, version.Size)
 	if err != nil {
-		c.Fail(filesProblem(c, row, err))
+		c.Fail(ProblemOf(c, row, err))
 		return
 	}
 	defer file.Close()
@@ -77,8 +77,8 @@ func versionOf(f *fsm.File, revision string) (fsm.Version, error) {
 	return fsm.Version{}, rest.NotFound("%s has no version %s", f.Path, excerpt.Of(revision, 32))
 }
 
-// filesProblem converts an error of the local replica to a problem with advice.
-func filesProblem(c *rest.Call, row *fsm.Library, err error) error {
+// ProblemOf converts an error of the local replica to a problem with advice.
+func ProblemOf(c *rest.Call, row *fsm.Library, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -130,7 +130,7 @@ func (h *handlers) upload(c *rest.Call, row *fsm.Library) (fsm.Content, int64, e
 	id, size, err := h.Files.Upload(row.ID(), uploadReader{c}, c.Request.ContentLength)
 	c.ClearReadDeadline()
 	if err != nil {
-		return id, size, filesProblem(c, row, err)
+		return id, size, ProblemOf(c, row, err)
 	}
 	return id, size, nil
 }
@@ -188,29 +188,50 @@ func (h *handlers) deleteFile(c *rest.Call) {
 	c.Respond(&out, err)
 }
 
-// publishKeeping is like publish, but keeps the directories of the named files if tasks write there.
+// publishUploads is like publishKeeping, but also marks the apps that the changes create. copies are the paths of the changes whose content
+// comes from another file or version.
+func (h *handlers) publishUploads(
+	c *rest.Call, row *fsm.Library, changes []fsm.FileChange, named, copies []string, report ProgressFunc,
+) (api.Published, error) {
+	marks, err := h.Apps.MarkNewApps(c, row, changes, copies)
+
+	// A full part of a large upload has no room for them.
+	if err == nil && len(marks) > 0 && len(marks)+len(changes) > fsm.MaxPublished {
+		_, err = h.Apps.Publish(c, row, marks, report)
+		marks = nil
+	}
+	if err != nil {
+		return api.Published{}, err
+	}
+
+	out, err := h.publishKeeping(c, row, append(marks, changes...), named, report)
+	if err != nil {
+		return out, err
+	}
+
+	for _, mark := range marks {
+		out.Files--
+		out.Bytes -= mark.Size
+	}
+	return out, nil
+}
+
+// publishKeeping is like Apps.Publish, but keeps the directories of the named files if tasks write there.
 func (h *handlers) publishKeeping(
-	c *rest.Call, row *fsm.Library, changes []fsm.FileChange, named []string, report progressFunc,
+	c *rest.Call, row *fsm.Library, changes []fsm.FileChange, named []string, report ProgressFunc,
 ) (api.Published, error) {
 	entries := library.EntriesToKeep(c.Backend().View(), row, changes, named, c.Now())
-	out, err := h.publish(c, row, append(entries, changes...), report)
+	out, err := h.Apps.Publish(c, row, append(entries, changes...), report)
 	if err == nil {
 		out.Files -= len(entries)
 	}
 	return out, err
 }
 
-// publishNow is publish without regard for apps.
-func (h *handlers) publishNow(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, report progressFunc) (api.Published, error) {
-	for i := range changes {
-		if err := ignored(row, changes[i].Path); err != nil {
-			return api.Published{}, err
-		}
-	}
-	refreshes, changes, err := h.planRefreshes(c, row, changes)
-	if err != nil {
-		return api.Published{}, err
-	}
+// Commit publishes checked changes on behalf of the caller, together with the schedules that they give the scripts of apps.
+func Commit(
+	c *rest.Call, replicas Files, row *fsm.Library, changes []fsm.FileChange, refreshes []fsm.Refresh, report ProgressFunc,
+) (api.Published, error) {
 	commit := func(_ context.Context, p fsm.Publication) (fsm.Result, error) {
 		c.RestartTimeout() // Waiting for the replicas may have used up the timeout.
 		if len(refreshes) > 0 {
@@ -218,15 +239,15 @@ func (h *handlers) publishNow(c *rest.Call, row *fsm.Library, changes []fsm.File
 		}
 		return c.Propose(&fsm.PublishFiles{Library: row.Name, Publication: p})
 	}
-	out, err := h.Files.Publish(c.Ctx, row.ID(), changes, commit, report)
+	out, err := replicas.Publish(c.Ctx, row.ID(), changes, commit, report)
 	if err != nil {
-		return api.Published{}, filesProblem(c, row, err)
+		return api.Published{}, ProblemOf(c, row, err)
 	}
 	var open []api.OpenFile
 	for _, o := range out.Open {
 		open = append(open, api.OpenFile{Node: rest.RefOf(c.View, o.Node), Path: o.Path})
 	}
-	held := h.heldFiles(c, c.Backend().View(), row, out.Revision)
+	held := heldFiles(c, replicas, c.Backend().View(), row, out.Revision)
 	held = slices.DeleteFunc(held, func(f api.HeldFile) bool { return f.Revision != out.Revision })
 	return api.Published{
 		Files: out.Files, Bytes: out.Bytes, Nodes: rest.RefsOf(c.View, out.Nodes), Copies: out.Copies, At: out.Revision, Open: open,
@@ -234,7 +255,8 @@ func (h *handlers) publishNow(c *rest.Call, row *fsm.Library, changes []fsm.File
 	}, nil
 }
 
-func ignored(row *fsm.Library, path string) error {
+// CheckNotIgnored refuses a path that the library ignores.
+func CheckNotIgnored(row *fsm.Library, path string) error {
 	if library.Ignores(row.Ignore, path) {
 		return rest.Invalid(fmt.Sprintf("library %s ignores the file %s", row.Name, excerpt.Of(path, 256)),
 			"usher library show lists its ignore patterns")
@@ -249,7 +271,7 @@ func (h *handlers) changeFiles(c *rest.Call) {
 		return
 	}
 	var in api.FileChanges
-	if err := c.DecodeLarge(&in, maxChangesBody); err != nil {
+	if err := c.DecodeLarge(&in, MaxChangesBody); err != nil {
 		c.Fail(err)
 		return
 	}
@@ -272,18 +294,19 @@ func (h *handlers) changeFiles(c *rest.Call) {
 		c.Respond(&out, err)
 		return
 	}
-	streamPublication(c, func(report progressFunc) (api.Published, error) {
+	StreamPublication(c, func(report ProgressFunc) (api.Published, error) {
 		return h.publishUploads(c, row, changes, named, copies, report)
 	})
 }
 
-// maxChangesBody is large enough for fsm.MaxPublished changes.
-const maxChangesBody = 16 << 20
+// MaxChangesBody is large enough for fsm.MaxPublished changes.
+const MaxChangesBody = 16 << 20
 
-type progressFunc = func(library.Progress)
+// ProgressFunc receives the progress of a publication. It may be nil.
+type ProgressFunc = func(library.Progress)
 
-// streamPublication calls publish, and streams its progress as JSON lines. The HTTP status is sent before the outcome is known.
-func streamPublication(c *rest.Call, publish func(progressFunc) (api.Published, error)) {
+// StreamPublication calls publish, and streams its progress as JSON lines. The HTTP status is sent before the outcome is known.
+func StreamPublication(c *rest.Call, publish func(ProgressFunc) (api.Published, error)) {
 	c.SetHeaders("application/x-ndjson")
 	lines := lineWriter{c, json.NewEncoder(&rest.StreamWriter{C: c})}
 	out, err := publish(func(p library.Progress) {
@@ -319,7 +342,7 @@ func changesOf(c *rest.Call, in api.FileChanges) (*fsm.Library, []fsm.FileChange
 	if err != nil {
 		return nil, nil, err
 	}
-	row, err := libraryIn(v, c.Request.PathValue("name"))
+	row, err := FindLibrary(v, c.Request.PathValue("name"))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -329,14 +352,15 @@ func changesOf(c *rest.Call, in api.FileChanges) (*fsm.Library, []fsm.FileChange
 	}
 	out := make([]fsm.FileChange, len(in.Changes))
 	for i, change := range in.Changes {
-		if out[i], err = changeOf(c, v, row, change); err != nil {
+		if out[i], err = ChangeOf(c, v, row, change); err != nil {
 			return nil, nil, err
 		}
 	}
 	return row, out, nil
 }
 
-func changeOf(c *rest.Call, v fsm.View, row *fsm.Library, in api.FileChange) (fsm.FileChange, error) {
+// ChangeOf validates a requested change and converts it for the state machine.
+func ChangeOf(c *rest.Call, v fsm.View, row *fsm.Library, in api.FileChange) (fsm.FileChange, error) {
 	out := fsm.FileChange{Path: library.PathOf(row.Name, in.Path), Deleted: in.Delete, Executable: in.Executable, Size: in.Size}
 	if err := library.CheckUpload(v, out.Path); err != nil {
 		return out, err
@@ -392,4 +416,17 @@ func sourceOf(c *rest.Call, v fsm.View, row *fsm.Library, from string) (fsm.Vers
 		return fsm.Version{}, rest.NotFound("there is no file %q in library %s", excerpt.Of(from, 256), row.Name)
 	}
 	return versionOf(f, revision)
+}
+
+// CheckTwins refuses a path if the library has the same name in its escaped or its plain form, because a folder has one file for both.
+func CheckTwins(v fsm.View, row *fsm.Library, changes []fsm.FileChange) error {
+	for _, change := range changes {
+		twin := library.TwinOf(v, row.ID(), change.Path)
+		deletes := func(c fsm.FileChange) bool { return c.Deleted && strings.HasPrefix(c.Path+"/", twin+"/") }
+		if twin != "" && !change.Deleted && !slices.ContainsFunc(changes, deletes) {
+			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
+				fmt.Sprintf("cannot write %.256q, because library %s has that name as %.256q", change.Path, row.Name, twin), "use that name")
+		}
+	}
+	return nil
 }

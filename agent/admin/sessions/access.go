@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/grant"
@@ -15,34 +14,6 @@ import (
 	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
-
-func showAudience(c *rest.Call, v fsm.View) (api.Audience, error) {
-	name := c.Request.PathValue("name")
-	if _, err := applicationIn(v, name); err != nil && name != fsm.DefaultApplication {
-		return api.Audience{}, err
-	}
-	access, err := projection.AccessTo(v, v.Application(name))
-	if err != nil {
-		return api.Audience{}, err
-	}
-	return *access.Audience(c.Param("document"), c.Param("path")), nil
-}
-
-// audiences returns a function that says who can open a document of an application, or returns nil if the doors cannot use its settings.
-// It compiles each application's grants once.
-func audiences(v fsm.View) func(a *fsm.Application, document string) *api.Audience {
-	known := map[*fsm.Application]*projection.Access{}
-	return func(a *fsm.Application, document string) *api.Audience {
-		if known[a] == nil {
-			access, err := projection.AccessTo(v, a)
-			if err != nil { // A warning reports that.
-				return nil
-			}
-			known[a] = access
-		}
-		return known[a].Audience(document, "")
-	}
-}
 
 // explainAccess adds to r the grant that admits the user, or the reason for a refusal. path is r.Path as engines see it.
 func explainAccess(r *api.Route, v fsm.View, path string, groups []string) error {

@@ -363,3 +363,20 @@ func (a *sessionResults) firstExcept(n int, except map[peer.ID]string) api.List[
 	}
 	return out
 }
+
+// mergeRoutes lists a session once if it is open at several routes to its shared engine.
+func mergeRoutes(all []api.Session) []api.Session {
+	out, index := all[:0:0], map[[2]string]int{}
+	for _, s := range all {
+		key := [2]string{s.ID, s.Engine.Name()}
+		if at, listed := index[key]; listed && s.Shared {
+			out[at].WebSockets += s.WebSockets
+			out[at].InFlight += s.InFlight
+			out[at].Requests = max(out[at].Requests, s.Requests) // A route continues the count of the one before it.
+			continue
+		}
+		index[key] = len(out)
+		out = append(out, s)
+	}
+	return out
+}

@@ -1,5 +1,4 @@
-// Package sessions serves the routes for sessions and for what determines their placement: applications, apps, documents, the
-// catalogue and rules.
+// Package sessions serves the routes for sessions, the documents that they use, and the rules that place them.
 package sessions
 
 import (
@@ -14,8 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/applications"
 	"github.com/ushercluster/usher/agent/admin/fanout"
-	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
@@ -24,35 +23,21 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/inventory"
-	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Deps holds the dependencies of this package. All are required. admin.Config describes those that the agent provides.
 type Deps struct {
-	Overview            *overview.Service
-	DescribeSession     func(*api.Session)
-	SessionsFrom        func(id string, n int) (page []api.Session, others int)
-	TurnedAway          func() []api.TurnedAway
-	ValidateApplication func(*fsm.Application) error
-	TryEngines          func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult
-	ValidateRule        func(resource, condition string) error
-	HostProblems        func(fsm.View, *fsm.Application) []string
-	PageLife            func(fsm.View, *fsm.Application) func(documents []string) time.Duration // may be nil
-	Inventory           *inventory.Inventory
-	Engines             func() []*engine.Engine
-	Homes               Homes
-	AppData             func() string // may be nil
-	TLSPort             int
-	Files               files.Files
-	Seal                func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
-}
-
-// Homes finds and claims the homes of documents. See home.Homes.
-type Homes interface {
-	Route(document string) *placement.Home
-	Enter(ctx context.Context, document string, open bool) (leave func(), err error)
+	Overview        *overview.Service
+	DescribeSession func(*api.Session)
+	SessionsFrom    func(id string, n int) (page []api.Session, others int)
+	TurnedAway      func() []api.TurnedAway
+	ValidateRule    func(resource, condition string) error
+	PageLife        func(fsm.View, *fsm.Application) func(documents []string) time.Duration // may be nil
+	Inventory       *inventory.Inventory
+	Engines         func() []*engine.Engine
 }
 
 type handlers struct {
@@ -64,8 +49,7 @@ type handlers struct {
 // Routes returns the routes of this package.
 func Routes(d Deps) []rest.Route {
 	h := &handlers{Deps: d}
-	return slices.Concat(h.sessionRoutes(), h.listingRoutes(), h.applicationRoutes(), catalogueRoutes(), h.ruleRoutes(), h.appRoutes(),
-		h.appSecretRoutes())
+	return slices.Concat(h.sessionRoutes(), h.listingRoutes(), catalogueRoutes(), h.ruleRoutes())
 }
 
 func (h *handlers) sessionRoutes() []rest.Route {
@@ -105,7 +89,7 @@ func (h *handlers) listSessions(c *rest.Call, v fsm.View, w rest.FindRequest) (a
 			Document: rest.DocumentKey(v, c.Param("document")), User: rest.CanonicalUser(v, c.Param("user"))},
 	}
 	if q.Application = c.Param("application"); q.Application != "" && q.Application != fsm.DefaultApplication && c.Caller.Scope == nil {
-		if _, err := applicationIn(v, q.Application); err != nil {
+		if _, err := applications.Find(v, q.Application); err != nil {
 			return api.List[api.Session]{}, err
 		}
 	}
@@ -286,6 +270,34 @@ func (h *handlers) moveSession(c *rest.Call, in api.SessionMove) (api.MovedSessi
 	h.sessions.Forget(hasID(s.ID))
 	out.To, out.Node, out.WebSockets, out.Requests = done.To, rest.RefOf(v, done.To.Node()), done.WebSockets, done.Requests
 	return out, err
+}
+
+// moveOnAllRoutes moves a session, which may still be open at further routes to its shared engine. Most routes do not have it, so their
+// errors are ignored.
+func moveOnAllRoutes(c *rest.Call, s api.Session, all []routes.Route, to peer.EngineID) (rpc.SessionMoved, error) {
+	move := rpc.SessionMove{Among: []peer.EngineID{to}}
+	moveAt := func(ctx context.Context, n api.Ref) {
+		if n.ID == c.Self() {
+			_, _ = c.Backend().MoveSession(ctx, s.ID, move)
+		} else {
+			_, _ = c.Peers().MoveSession(ctx, n.ID, s.ID, move)
+		}
+	}
+	var others []api.Ref
+	for _, r := range all {
+		switch node := (api.Ref{ID: r.Node.ID}); {
+		case r.Gone(), r.Engine == s.Engine:
+		case node.ID == to.Node(): // This comes first, because the arriving session would replace this one without closing its WebSockets.
+			moveAt(c.BoundedContext(), node)
+		default:
+			others = append(others, node)
+		}
+	}
+	done, err := moveOn(c, s, move)
+	if err == nil {
+		fanout.Each(c.BoundedContext(), others, moveAt)
+	}
+	return done, err
 }
 
 func moveOn(c *rest.Call, s api.Session, m rpc.SessionMove) (rpc.SessionMoved, error) {

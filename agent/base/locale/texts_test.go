@@ -38,7 +38,7 @@ func TestGermanCatalogMatchesTheTextsInUse(t *testing.T) {
 		"../../door/portal/*.go",
 		"../../door/portal/*.html", "../../door/ending/*.go", "../../admin/console/*.go", "../../admin/console/pages/*.html",
 		"../../admin/safeguard/*.go", "../../admin/access/leaver.go", "../../admin/access/losses.go", "../../admin/access/person.go",
-		"../../admin/files/apprights.go",
+		"../../admin/apps/rights.go",
 	} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {

@@ -3,9 +3,9 @@ package access
 import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/cmd/usher/internal/applications"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 )
 
 // printSummary says who can open what the grant g names, and whom a change of g has admitted or refused. It prints nothing with
@@ -17,7 +17,7 @@ func printSummary(c *command.Call, g api.Grant, changes []api.AccessChange) erro
 
 	// The audience of a pattern that misses its requests would suggest that the grant works.
 	if !g.NoMatch {
-		if err := sessions.PrintAudience(c, g.Application, g.Document, g.Path); err != nil {
+		if err := applications.PrintAudience(c, g.Application, g.Document, g.Path); err != nil {
 			return err
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/applications"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 )
 
 // Command returns usher app.
@@ -34,7 +34,7 @@ func Command(p *command.Program) *cli.Command {
 						"for the first app: create the library and the application apps, with this host name"),
 					command.StringFlag("own-host", "HOST", `serve this app at the root of a host name of its own; "" ends that`),
 					command.YesFlag(),
-				}, sessions.HTTPSFlags()...),
+				}, applications.HTTPSFlags()...),
 				Action: p.Action(command.Exactly(1), deploy),
 			},
 			{Name: "list", Usage: "list the apps, and how each node isolates them", Action: p.Action(command.Exactly(0), list)},

@@ -17,10 +17,10 @@ import (
 	engine "github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/scheduler/run"
+	"github.com/ushercluster/usher/cmd/usher/internal/applications"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/files"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -50,7 +50,7 @@ func deploy(c *command.Call) error {
 	}
 
 	l, err := checkEngines(c)
-	var certificate *sessions.Certificates
+	var certificate *applications.Certificates
 	if err == nil && c.CLI.IsSet("own-host") {
 		certificate, err = prepareOwnHost(c, l, name)
 	}
@@ -145,7 +145,7 @@ func setUp(c *command.Call, host string) error {
 			return err
 		}
 	}
-	https, err := sessions.AskHTTPS(c, application, &spec)
+	https, err := applications.AskHTTPS(c, application, &spec)
 	if err != nil {
 		return err
 	}

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/cmd/usher/internal/applications"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -19,7 +19,7 @@ const hostsKey = string(fsm.DoorDocumentHosts)
 
 // prepareOwnHost fails before a deployment if --own-host could not be applied after it. If the apps have HTTPS, it finds a CA for the
 // host, and returns the certificate to wait for.
-func prepareOwnHost(c *command.Call, l api.Apps, name string) (*sessions.Certificates, error) {
+func prepareOwnHost(c *command.Call, l api.Apps, name string) (*applications.Certificates, error) {
 	host := strings.ToLower(c.CLI.String("own-host"))
 	if err := checkOwnHost(c, host); err != nil || host == "" {
 		return nil, err
@@ -48,7 +48,7 @@ func prepareOwnHost(c *command.Call, l api.Apps, name string) (*sessions.Certifi
 		return nil, nil //nolint:nilnil // It needs no certificate.
 	}
 	again := "usher app deploy " + output.ShellQuote(c.Arg(0)) + c.RepeatFlags("name") + " --own-host " + host
-	certificates, err := sessions.PrepareCertificates(c, []string{host}, output.Printable(again))
+	certificates, err := applications.PrepareCertificates(c, []string{host}, output.Printable(again))
 	if err == nil && slices.ContainsFunc(l.Items, func(a api.App) bool { return a.Name == name }) {
 		err = certificates.ConfirmNewRoot("app "+name, "Move it to "+host)
 	}
@@ -108,7 +108,7 @@ func setOwnHost(c *command.Call, app api.App, host string) error {
 
 // startAtOwnHost applies --own-host, waits for its certificate if that is not nil, and calls start. It calls start even if the host
 // cannot be used, because the files are deployed.
-func startAtOwnHost(c *command.Call, name string, certificate *sessions.Certificates, start func() error) error {
+func startAtOwnHost(c *command.Call, name string, certificate *applications.Certificates, start func() error) error {
 	host := c.CLI.String("own-host")
 	a, err := command.InvokeWith(c, c.API.App, name)
 	if err == nil {

@@ -11,9 +11,9 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/cmd/usher/internal/applications"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -29,7 +29,7 @@ func consoleCommand(p *command.Program) *cli.Command {
 			command.BoolFlag("no-browser", "only print the link"),
 			command.StringFlag("host", "NAME", "serve the console and the API at this host name on every door"),
 			command.YesFlag(),
-		}, sessions.CertificateFlags("--host")...),
+		}, applications.CertificateFlags("--host")...),
 		Action: p.Action(command.Exactly(0), consoleRun),
 	}
 }
@@ -85,7 +85,7 @@ func consoleServe(c *command.Call, host string) error {
 		hosts = nil
 		fmt.Fprintln(c.Stderr, "the doors serve their own certificates, so usher obtains none; they or your proxy must have one for "+host)
 	}
-	https, err := sessions.PrepareCertificates(c, hosts, "usher console --host "+host)
+	https, err := applications.PrepareCertificates(c, hosts, "usher console --host "+host)
 	if err != nil {
 		return err
 	}

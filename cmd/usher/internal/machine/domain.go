@@ -13,10 +13,10 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/cmd/usher/internal/applications"
 	"github.com/ushercluster/usher/cmd/usher/internal/apps"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -114,7 +114,7 @@ func (d *domain) createApplication(c *command.Call) error {
 	}
 	spec := api.ApplicationSpec{Hosts: []string{d.appsHost}, Engines: []string{appsEngine}, Settings: presets.All()[appsEngine]}
 	presets.Move(api.ApplicationSpec{}, &spec, appsEngine)
-	spec.Settings = sessions.WithHTTPS(spec.Settings)
+	spec.Settings = applications.WithHTTPS(spec.Settings)
 	_, err := command.Request(c, func(ctx context.Context) (api.Application, error) {
 		return c.API.PutApplication(ctx, appsEngine, spec, api.IfAbsent())
 	})
@@ -130,7 +130,7 @@ func (d *domain) serveConsole(c *command.Call) error {
 
 func (d *domain) awaitCertificates(c *command.Call) error {
 	for _, host := range []string{d.appsHost, d.adminHost} {
-		x, err := sessions.AwaitOrder(c, host)
+		x, err := applications.AwaitOrder(c, host)
 		if err != nil {
 			return err
 		}

@@ -20,10 +20,10 @@ import (
 	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/cmd/usher/internal/applications"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
 	"github.com/ushercluster/usher/cmd/usher/internal/platform"
-	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 )
 
 const (
@@ -36,7 +36,7 @@ func engineCommand(p *command.Program) *cli.Command {
 	inDemo.Hidden = true
 	return &cli.Command{
 		Name: "engine", Usage: "list the engines, or run a folder of apps or the built-in engine",
-		Subcommands: []*cli.Command{sessions.EngineListCommand(p)},
+		Subcommands: []*cli.Command{applications.EngineListCommand(p)},
 		Description: "With --apps, runs the Shiny and Streamlit apps in the folders of a directory on demand, and listens on " + appsListen +
 			" by default; see docs/serve/apps.md. " +
 			"With --documents, runs a small application server for CSV files, so that you can try usher " +

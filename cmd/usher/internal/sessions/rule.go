@@ -148,7 +148,7 @@ func ruleShow(c *command.Call) error {
 		return err
 	}
 	if r.Action != api.RuleRuns {
-		defer WarnOfDefault(c, KnownApplications(c).KeysInstead(r.Resource), func(key string) string {
+		defer warnOfDefault(c, knownApplications(c).KeysInstead(r.Resource), func(key string) string {
 			return "usher rule set " + r.Name + " --resource " + key
 		})
 	}
@@ -285,7 +285,7 @@ func routeExplain(c *command.Call) error {
 		return err
 	}
 	if r.Application == fsm.DefaultApplication && r.Refused != "" {
-		defer WarnOfDefault(c, KnownApplications(c).KeysInstead(r.Document), func(key string) string {
+		defer warnOfDefault(c, knownApplications(c).KeysInstead(r.Document), func(key string) string {
 			return "usher route explain --document " + key + c.RepeatFlags("user", "group", "client", "path")
 		})
 	}

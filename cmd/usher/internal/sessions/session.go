@@ -1,4 +1,4 @@
-// Package sessions implements the commands that define applications and control where their sessions are placed.
+// Package sessions implements the commands for sessions, the documents that they use, and the rules that place them.
 package sessions
 
 import (
@@ -16,11 +16,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Commands returns the commands for applications, sessions and their placement.
+// Commands returns the commands for sessions and their placement.
 func Commands(p *command.Program) []*cli.Command {
-	return []*cli.Command{
-		applicationCommand(p), sessionCommand(p), documentCommand(p), catalogueCommand(p), ruleCommand(p), routeCommand(p),
-	}
+	return []*cli.Command{sessionCommand(p), documentCommand(p), catalogueCommand(p), ruleCommand(p), routeCommand(p)}
 }
 
 func sessionCommand(p *command.Program) *cli.Command {

@@ -1,4 +1,4 @@
-package sessions
+package applications
 
 import (
 	"context"
@@ -6,16 +6,13 @@ import (
 	"net"
 	"slices"
 
-	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
-	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // RouteWarnings warns of the servers without an agent that would be out of service if one node stopped.
@@ -117,49 +114,4 @@ func configuredURL(c *rest.Call, n *fsm.Node, name string) string {
 		}
 	}
 	return ""
-}
-
-// mergeRoutes lists a session once if it is open at several routes to its shared engine.
-func mergeRoutes(all []api.Session) []api.Session {
-	out, index := all[:0:0], map[[2]string]int{}
-	for _, s := range all {
-		key := [2]string{s.ID, s.Engine.Name()}
-		if at, listed := index[key]; listed && s.Shared {
-			out[at].WebSockets += s.WebSockets
-			out[at].InFlight += s.InFlight
-			out[at].Requests = max(out[at].Requests, s.Requests) // A route continues the count of the one before it.
-			continue
-		}
-		index[key] = len(out)
-		out = append(out, s)
-	}
-	return out
-}
-
-// moveOnAllRoutes moves a session, which may still be open at further routes to its shared engine. Most routes do not have it, so their
-// errors are ignored.
-func moveOnAllRoutes(c *rest.Call, s api.Session, all []routes.Route, to peer.EngineID) (rpc.SessionMoved, error) {
-	move := rpc.SessionMove{Among: []peer.EngineID{to}}
-	moveAt := func(ctx context.Context, n api.Ref) {
-		if n.ID == c.Self() {
-			_, _ = c.Backend().MoveSession(ctx, s.ID, move)
-		} else {
-			_, _ = c.Peers().MoveSession(ctx, n.ID, s.ID, move)
-		}
-	}
-	var others []api.Ref
-	for _, r := range all {
-		switch node := (api.Ref{ID: r.Node.ID}); {
-		case r.Gone(), r.Engine == s.Engine:
-		case node.ID == to.Node(): // This comes first, because the arriving session would replace this one without closing its WebSockets.
-			moveAt(c.BoundedContext(), node)
-		default:
-			others = append(others, node)
-		}
-	}
-	done, err := moveOn(c, s, move)
-	if err == nil {
-		fanout.Each(c.BoundedContext(), others, moveAt)
-	}
-	return done, err
 }

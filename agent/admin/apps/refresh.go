@@ -1,4 +1,4 @@
-package files
+package apps
 
 import (
 	"io"
@@ -6,9 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/engine/apps"
+	appengine "github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/scheduler/run"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -16,7 +17,7 @@ import (
 // Any change of an app's usher-app.yaml also changes the task that runs its script, whichever request makes it. See ADR 0122.
 
 // planRefreshes returns what changes mean for the tasks of apps. It adds the deletion of the output that no script renews any longer.
-func (h *handlers) planRefreshes(c *rest.Call, row *fsm.Library, changes []fsm.FileChange) ([]fsm.Refresh, []fsm.FileChange, error) {
+func (h *Service) planRefreshes(c *rest.Call, row *fsm.Library, changes []fsm.FileChange) ([]fsm.Refresh, []fsm.FileChange, error) {
 	if row.Name != api.AppsLibrary {
 		return nil, changes, nil
 	}
@@ -25,7 +26,7 @@ func (h *handlers) planRefreshes(c *rest.Call, row *fsm.Library, changes []fsm.F
 	var all []fsm.Refresh
 	for _, change := range changes {
 		app, file, _ := strings.Cut(change.Path, "/")
-		if file != appSettings || apps.CheckName(app) != nil {
+		if file != appSettings || appengine.CheckName(app) != nil {
 			continue
 		}
 
@@ -48,7 +49,9 @@ func (h *handlers) planRefreshes(c *rest.Call, row *fsm.Library, changes []fsm.F
 }
 
 // refreshIn returns the schedule that settings, which is one of changes, gives an app.
-func (h *handlers) refreshIn(c *rest.Call, row *fsm.Library, app string, settings fsm.FileChange, changes []fsm.FileChange) (fsm.Refresh, error) {
+func (h *Service) refreshIn(
+	c *rest.Call, row *fsm.Library, app string, settings fsm.FileChange, changes []fsm.FileChange,
+) (fsm.Refresh, error) {
 	v, off := c.Backend().View(), fsm.Refresh{App: app}
 	if settings.Deleted {
 		return off, nil
@@ -65,7 +68,7 @@ func (h *handlers) refreshIn(c *rest.Call, row *fsm.Library, app string, setting
 		}
 		return isPresent(v.File(row.ID(), app+"/"+name))
 	}
-	declared, mentioned, err := apps.DeclaredRefresh(text, exists)
+	declared, mentioned, err := appengine.DeclaredRefresh(text, exists)
 	if !mentioned && (err == nil || v.RefreshTask(app) == nil) { // The engines report other mistakes, unless one would end a schedule.
 		return off, nil
 	}
@@ -81,14 +84,14 @@ func (h *handlers) refreshIn(c *rest.Call, row *fsm.Library, app string, setting
 		return off, nil
 	}
 
-	r.Engine = h.RefreshEngine(c)
+	r.Engine = h.refreshEngine(c)
 	return r, nil
 }
 
-func (h *handlers) readSettings(c *rest.Call, row *fsm.Library, settings fsm.FileChange) ([]byte, error) {
+func (h *Service) readSettings(c *rest.Call, row *fsm.Library, settings fsm.FileChange) ([]byte, error) {
 	file, err := h.Files.Open(c.Ctx, row.ID(), settings.Content, settings.Size)
 	if err != nil {
-		return nil, filesProblem(c, row, err)
+		return nil, files.ProblemOf(c, row, err)
 	}
 	defer file.Close()
 	return io.ReadAll(io.LimitReader(file, 4<<20))

@@ -1,4 +1,4 @@
-package files
+package apps
 
 import (
 	"fmt"
@@ -6,22 +6,23 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/engine/apps"
+	appengine "github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // A deployment replaces an app's whole folder in one publication. See ADR 0082.
 
-func (h *handlers) appRoutes() []rest.Route {
+func (h *Service) deployRoutes() []rest.Route {
 	return []rest.Route{
-		fileRoute(http.MethodPost, "/v1/apps/{app}/deploy", "Replace all files of an app; streams the progress as JSON lines",
-			changeApp(h.deployApp), withDiscard),
-		fileRoute(http.MethodPost, "/v1/apps/{app}/rollback", "Return to an earlier deployment of an app; streams the progress as JSON lines",
-			changeApp(h.rollBackApp), withDiscard),
-		fileRoute(http.MethodPost, "/v1/apps/{app}/remove", "Delete an app's files, data, secrets, grants and tokens; streams the progress as JSON lines",
-			changeApp(h.removeApp)),
+		files.TransferRoute(http.MethodPost, "/v1/apps/{app}/deploy", "Replace all files of an app; streams the progress as JSON lines",
+			changeApp(h.deployApp), files.WithDiscard),
+		files.TransferRoute(http.MethodPost, "/v1/apps/{app}/rollback",
+			"Return to an earlier deployment of an app; streams the progress as JSON lines", changeApp(h.rollBackApp), files.WithDiscard),
+		files.TransferRoute(http.MethodPost, "/v1/apps/{app}/remove",
+			"Delete an app's files, data, secrets, grants and tokens; streams the progress as JSON lines", changeApp(h.removeApp)),
 	}
 }
 
@@ -64,19 +65,19 @@ func isPresent(row *fsm.File) bool {
 	return there
 }
 
-// Overtaken returns the problem for a request that another change of the same app has overtaken.
-func Overtaken(app string) *api.Problem {
+// overtaken returns the problem for a request that another change of the same app has overtaken.
+func overtaken(app string) *api.Problem {
 	return rest.NewProblem(http.StatusConflict, api.CodeConflict, "another deployment has changed app "+app+" in the meantime",
 		"usher app list shows who made it; repeat yours if it should be the one that runs")
 }
 
 // publication makes a change that has been checked.
-type publication = func(progressFunc) (api.Published, error)
+type publication = func(files.ProgressFunc) (api.Published, error)
 
 // changeApp returns a handler that streams the progress of what prepare returns.
 func changeApp(prepare func(*rest.Call, appFolder) (publication, error)) func(*rest.Call) {
 	return func(c *rest.Call) {
-		f, err := requestedApp(c)
+		f, err := requestedFolder(c)
 		var publish publication
 		if err == nil {
 			publish, err = prepare(c, f)
@@ -85,11 +86,11 @@ func changeApp(prepare func(*rest.Call, appFolder) (publication, error)) func(*r
 			c.Fail(err)
 			return
 		}
-		streamPublication(c, publish)
+		files.StreamPublication(c, publish)
 	}
 }
 
-func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
+func (h *Service) deployApp(c *rest.Call, f appFolder) (publication, error) {
 	want, err := deployedFiles(c, f)
 	if _, says := h.declaredData(c, f.name, want); err == nil && !says && h.hasData(c, f) {
 		err = rest.NewProblem(http.StatusConflict, api.CodeDetachesData,
@@ -114,11 +115,11 @@ func (h *handlers) deployApp(c *rest.Call, f appFolder) (publication, error) {
 	if err != nil {
 		return nil, err
 	}
-	return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, want, report) }, h.requireConsent(c, f, want)
+	return func(report files.ProgressFunc) (api.Published, error) { return h.switchCode(c, f, want, report) }, h.requireConsent(c, f, want)
 }
 
 // requireConsent asks everything about replacing an app's code at once, before the app is stopped.
-func (h *handlers) requireConsent(c *rest.Call, f appFolder, want []fsm.FileChange) error {
+func (h *Service) requireConsent(c *rest.Call, f appFolder, want []fsm.FileChange) error {
 	if err := h.checkHistories(c, f.changesTo(want)); err != nil {
 		return err
 	}
@@ -126,14 +127,16 @@ func (h *handlers) requireConsent(c *rest.Call, f appFolder, want []fsm.FileChan
 }
 
 // replaceCode makes want the only files of an app. With always, that is a deployment even if the app has these files already.
-func (h *handlers) replaceCode(c *rest.Call, f appFolder, want []fsm.FileChange, always bool, report progressFunc) (api.Published, error) {
+func (h *Service) replaceCode(
+	c *rest.Call, f appFolder, want []fsm.FileChange, always bool, report files.ProgressFunc,
+) (api.Published, error) {
 	changes := f.changesTo(want)
 	if len(changes) == 0 && !always {
 		return f.refreshAgain(c)
 	}
 	// If this is the first deployment to be recorded, a rollback must find the one before it. A conflict shows below.
 	if slices.ContainsFunc(f.rows, isPresent) {
-		err := RecordDeployment(c, f.view, fsm.RecordDeployment{App: f.name, Revision: f.newest})
+		err := recordDeployment(c, f.view, fsm.RecordDeployment{App: f.name, Revision: f.newest})
 		if err != nil && c.ProblemOf(err).Code != api.CodeConflict {
 			return api.Published{}, err
 		}
@@ -145,21 +148,21 @@ func (h *handlers) replaceCode(c *rest.Call, f appFolder, want []fsm.FileChange,
 		changes = append(changes, want[i])
 	}
 
-	out, err := h.publish(c, f.library, changes, report)
+	out, err := h.Publish(c, f.library, changes, report)
 	if err == nil {
 		out.Run = requestedRefresh(c.View, f.name, out.At)
 	}
 	// The conditions miss a change of other files by usher file put, and first deployments without a common file.
 	if err != nil && appFolderIn(c.Backend().View(), f.name).newest != f.newest && !c.ProblemOf(err).MaybeDone ||
 		err == nil && len(appFolderIn(c.View, f.name).changesTo(want)) > 0 {
-		return out, Overtaken(f.name)
+		return out, overtaken(f.name)
 	}
 	return out, err
 }
 
-func requestedApp(c *rest.Call) (none appFolder, _ error) {
+func requestedFolder(c *rest.Call) (none appFolder, _ error) {
 	name := c.Request.PathValue("app")
-	if err := apps.CheckName(name); err != nil {
+	if err := appengine.CheckName(name); err != nil {
 		return none, rest.Invalid(err.Error(), "")
 	}
 	if !c.Caller.Scope.IncludesApp(name) {
@@ -169,13 +172,13 @@ func requestedApp(c *rest.Call) (none appFolder, _ error) {
 	if err != nil {
 		return none, err
 	}
-	_, err = libraryIn(v, api.AppsLibrary)
+	_, err = files.FindLibrary(v, api.AppsLibrary)
 	return appFolderIn(v, name), err
 }
 
 func deployedFiles(c *rest.Call, f appFolder) (out []fsm.FileChange, _ error) {
 	var in api.FileChanges
-	if err := c.DecodeLarge(&in, maxChangesBody); err != nil {
+	if err := c.DecodeLarge(&in, files.MaxChangesBody); err != nil {
 		return nil, err
 	}
 	if n := len(in.Changes); n == 0 || n > fsm.MaxPublished {
@@ -185,7 +188,7 @@ func deployedFiles(c *rest.Call, f appFolder) (out []fsm.FileChange, _ error) {
 		if file.Path = f.name + "/" + file.Path; file.Delete || file.Etag != "" {
 			return nil, rest.Invalid("a deployment lists the app's files, without delete and etag", "")
 		}
-		change, err := changeOf(c, f.view, f.library, file)
+		change, err := files.ChangeOf(c, f.view, f.library, file)
 		if err != nil {
 			return nil, err
 		}
@@ -237,7 +240,7 @@ func (f appFolder) changesTo(want []fsm.FileChange) (out []fsm.FileChange) {
 		}
 	}
 	for _, row := range f.rows {
-		if !wanted[row.Path] && isPresent(row) && ignored(f.library, row.Path) == nil {
+		if !wanted[row.Path] && isPresent(row) && files.CheckNotIgnored(f.library, row.Path) == nil {
 			out = append(out, fsm.FileChange{Path: row.Path, Deleted: true})
 		}
 	}
@@ -249,7 +252,7 @@ func (f appFolder) changesTo(want []fsm.FileChange) (out []fsm.FileChange) {
 func (f appFolder) guarded(changes []fsm.FileChange) []fsm.FileChange {
 	var same *fsm.FileChange
 	for _, row := range f.rows {
-		if x, there := row.Present(); there && (same == nil || x.Size < same.Size) && ignored(f.library, row.Path) == nil {
+		if x, there := row.Present(); there && (same == nil || x.Size < same.Size) && files.CheckNotIgnored(f.library, row.Path) == nil {
 			same = new(changeTo(row.Path, x))
 		}
 	}

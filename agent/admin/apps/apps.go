@@ -1,4 +1,5 @@
-package sessions
+// Package apps serves the routes for deployed apps. It also takes part in every change of files, because any of them may change an app.
+package apps
 
 import (
 	"cmp"
@@ -12,8 +13,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/applications"
 	"github.com/ushercluster/usher/agent/admin/fanout"
 	"github.com/ushercluster/usher/agent/admin/files"
+	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
@@ -25,9 +28,36 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-const shownDeployments = 10
+const (
+	shownDeployments = 10
+	defaultLogLines  = 100
+)
 
-func (h *handlers) appRoutes() []rest.Route {
+// Service serves the routes of this package, and implements files.Apps. All fields but AppData are required. admin.Config describes those
+// that the agent provides.
+type Service struct {
+	Overview     *overview.Service
+	Applications applications.Deps
+	Engines      func() []*engine.Engine
+	Files        files.Files
+	Homes        Homes
+	Pauses       Pauses
+	AppData      func() string
+	Seal         func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
+}
+
+// Homes finds and claims the homes of documents. See home.Homes.
+type Homes interface {
+	Route(document string) *placement.Home
+	Enter(ctx context.Context, document string, open bool) (leave func(), err error)
+}
+
+// Routes returns the routes of this package.
+func (h *Service) Routes() []rest.Route {
+	return slices.Concat(h.statusRoutes(), h.secretRoutes(), h.deployRoutes(), h.dataRoutes())
+}
+
+func (h *Service) statusRoutes() []rest.Route {
 	const one = "/v1/apps/{app}"
 	return []rest.Route{
 		rest.ShowRoute("/v1/apps", fsm.RoleViewer, "List the apps and their engines", h.listApps, rest.WithScope, rest.WithFallback),
@@ -80,7 +110,7 @@ func servesApps(v fsm.View, self peer.ID, st engine.Status) bool {
 	return filepath.Base(st.Report.Apps.Folder) == api.AppsLibrary // In a container, the folder may have another path.
 }
 
-func (h *handlers) localApps(ctx context.Context, c *rest.Call, q appQuery) (out api.List[engineApps], err error) {
+func (h *Service) localApps(ctx context.Context, c *rest.Call, q appQuery) (out api.List[engineApps], err error) {
 	v := c.Backend().View()
 	for _, e := range h.Engines() {
 		st := e.Status()
@@ -134,7 +164,7 @@ func appStates(st engine.Status, only string) map[string]api.AppNode {
 	return out
 }
 
-func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engine, q appQuery) engine.Trial {
+func (h *Service) localTrial(ctx context.Context, c *rest.Call, e *engine.Engine, q appQuery) engine.Trial {
 	v, apps := c.Backend().View(), uint64(0)
 	skip := func(why string) engine.Trial {
 		if q.Trial.ID != "" { // The author may be deploying again because this node has been repaired.
@@ -179,7 +209,7 @@ func (h *handlers) localTrial(ctx context.Context, c *rest.Call, e *engine.Engin
 }
 
 // queryApps sends a query to all nodes that have engines. Those that are down, or do not respond, are listed in Missing.
-func (h *handlers) queryApps(c *rest.Call, v fsm.View, q appQuery) api.List[engineApps] {
+func (h *Service) queryApps(c *rest.Call, v fsm.View, q appQuery) api.List[engineApps] {
 	var nodes []api.Ref
 	for _, n := range v.Nodes() {
 		if len(n.Engines) > 0 {
@@ -205,12 +235,12 @@ func (h *handlers) queryApps(c *rest.Call, v fsm.View, q appQuery) api.List[engi
 	})
 }
 
-func (h *handlers) listApps(c *rest.Call, v fsm.View) (api.Apps, error) {
+func (h *Service) listApps(c *rest.Call, v fsm.View) (api.Apps, error) {
 	engines, urls := h.queryApps(c, v, appQuery{}), h.applicationURLs(c, v)
 	out := api.Apps{Items: []api.App{}, Engines: []api.AppsEngine{}, Without: []api.Ref{}, Missing: engines.Missing}
-	openTo := audiences(v)
+	openTo := applications.Audiences(v)
 	for _, name := range rest.InScope(c.Caller.Scope, safeguard.AppNames(v), c.Caller.Scope.IncludesApp) {
-		a := api.App{Name: name, Deployments: files.Deployments(v, name, 1)}
+		a := api.App{Name: name, Deployments: deploymentsOf(v, name, 1)}
 		a = describeApp(v, a, engines.Items, urls, openTo)
 		a.Refresh = refreshOf(v, a, c.Now())
 		out.Items = append(out.Items, a)
@@ -229,8 +259,8 @@ func (h *handlers) listApps(c *rest.Call, v fsm.View) (api.Apps, error) {
 }
 
 // applicationURLs returns the start page of each application by its name.
-func (h *handlers) applicationURLs(c *rest.Call, v fsm.View) map[string]string {
-	all, _ := h.applicationStatus(c, v) // It never fails.
+func (h *Service) applicationURLs(c *rest.Call, v fsm.View) map[string]string {
+	all, _ := h.Applications.Status(c, v) // It never fails.
 	out := map[string]string{}
 	for _, a := range all.Items {
 		out[a.Name] = a.URL
@@ -255,7 +285,7 @@ func describeApp(v fsm.View, a api.App, engines []engineApps, urls map[string]st
 			a.URL = strings.TrimSuffix(start, "/") + "/" + url.PathEscape(a.Name) + "/"
 		}
 		if a.OwnHost = ownHosts(owner)[a.Name]; a.OwnHost != "" {
-			a.URL = startPage(&fsm.Application{Hosts: []string{a.OwnHost}}, cmp.Or(a.URL, "http://"))
+			a.URL = applications.StartPage(&fsm.Application{Hosts: []string{a.OwnHost}}, cmp.Or(a.URL, "http://"))
 		}
 	}
 	return a
@@ -275,7 +305,7 @@ func ownHosts(a *fsm.Application) map[string]string {
 // not found.
 func requestedApp(c *rest.Call, v fsm.View) (api.App, error) {
 	name := c.Request.PathValue("app")
-	if all := files.Deployments(v, name, shownDeployments); all != nil && c.Caller.Scope.IncludesApp(name) {
+	if all := deploymentsOf(v, name, shownDeployments); all != nil && c.Caller.Scope.IncludesApp(name) {
 		return api.App{Name: name, Deployments: all}, nil
 	}
 	p := rest.NotFound("there is no app %q", excerpt.Of(name, 64))
@@ -283,19 +313,19 @@ func requestedApp(c *rest.Call, v fsm.View) (api.App, error) {
 	return api.App{}, p
 }
 
-func (h *handlers) showApp(c *rest.Call, v fsm.View) (api.App, error) {
+func (h *Service) showApp(c *rest.Call, v fsm.View) (api.App, error) {
 	a, err := requestedApp(c, v)
 	if err != nil {
 		return a, err
 	}
 	engines := h.queryApps(c, v, appQuery{App: a.Name})
 	a.Missing = engines.Missing
-	a = describeApp(v, a, engines.Items, h.applicationURLs(c, v), audiences(v))
+	a = describeApp(v, a, engines.Items, h.applicationURLs(c, v), applications.Audiences(v))
 	a.Refresh = refreshOf(v, a, c.Now())
 	return a, nil
 }
 
-func (h *handlers) appLog(c *rest.Call, v fsm.View) (out api.List[api.DocumentLine], _ error) {
+func (h *Service) appLog(c *rest.Call, v fsm.View) (out api.List[api.DocumentLine], _ error) {
 	limit, err := c.LimitOr(defaultLogLines)
 	if err != nil {
 		return out, err
@@ -321,7 +351,7 @@ func (h *handlers) appLog(c *rest.Call, v fsm.View) (out api.List[api.DocumentLi
 	return out, nil
 }
 
-func (h *handlers) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Trial], _ error) {
+func (h *Service) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Trial], _ error) {
 	if len(in.ID) > 64 {
 		return out, rest.Invalid("id must have at most 64 bytes", "")
 	}
@@ -334,13 +364,13 @@ func (h *handlers) tryApp(c *rest.Call, in api.TrialSpec) (out api.List[api.Tria
 	if v, err = readDeployed(c, in.Revision); err != nil || resultOf(out.Items) == "" {
 		return out, err
 	}
-	return out, files.RecordDeployment(c, v, fsm.RecordDeployment{
+	return out, recordDeployment(c, v, fsm.RecordDeployment{
 		App: c.Request.PathValue("app"), Revision: in.Revision, Result: resultOf(out.Items),
 	})
 }
 
 // trials begins or queries the trials of an app's newest deployment on all nodes.
-func (h *handlers) trials(c *rest.Call, v fsm.View, app string, in api.TrialSpec) []api.Trial {
+func (h *Service) trials(c *rest.Call, v fsm.View, app string, in api.TrialSpec) []api.Trial {
 	if v.AwaitsOutput(app) {
 		return trialsWithoutOutput(v, app, h.queryApps(c, v, appQuery{App: app}).Items)
 	}
@@ -389,39 +419,41 @@ func readDeployed(c *rest.Call, revision uint64) (fsm.View, error) {
 	}
 	a, err := requestedApp(c, v)
 	if err == nil && a.Deployments[0].Revision != revision {
-		err = files.Overtaken(a.Name)
+		err = overtaken(a.Name)
 	}
 	return v, err
 }
 
-func (d Deps) localDataLibrary() string {
-	if d.AppData == nil {
+func (h *Service) localDataLibrary() string {
+	if h.AppData == nil {
 		return ""
 	}
-	return d.AppData()
+	return h.AppData()
 }
 
-// DataLibrary implements files.Deps.DataLibrary. Only the engines know the name, so a node without one queries the others.
-func (d Deps) DataLibrary(c *rest.Call) string {
-	v, name := c.Backend().View(), d.localDataLibrary()
+// dataLibrary returns the name of the library in which apps keep their data. Only the engines know it, so a node without one
+// queries the others.
+func (h *Service) dataLibrary(c *rest.Call) string {
+	v, name := c.Backend().View(), h.localDataLibrary()
 	if name == "" && v.Library(api.AppsLibrary) != nil {
-		for _, e := range (&handlers{Deps: d}).queryApps(c, v, appQuery{}).Items {
+		for _, e := range h.queryApps(c, v, appQuery{}).Items {
 			name = cmp.Or(name, e.Data)
 		}
 	}
 	return cmp.Or(name, api.AppDataLibrary)
 }
 
-// EnginesKnowReadOnly implements files.Deps.EnginesKnowReadOnly.
-func (d Deps) EnginesKnowReadOnly(c *rest.Call) bool {
-	engines := (&handlers{Deps: d}).queryApps(c, c.Backend().View(), appQuery{}).Items
+// enginesKnowReadOnly reports whether all running engines for apps can make an app's folder read-only.
+func (h *Service) enginesKnowReadOnly(c *rest.Call) bool {
+	engines := h.queryApps(c, c.Backend().View(), appQuery{}).Items
 	return !slices.ContainsFunc(engines, func(e engineApps) bool { return !e.ReadOnly })
 }
 
-// SavedFolders implements files.Deps.SavedFolders.
-func (d Deps) SavedFolders(c *rest.Call, app string, revision uint64) (folders []string, needsData bool) {
+// savedFolders returns the folders, each after its node's name, in which a deployment of an app has saved files beside its code.
+// needsData is engine.Trial.NeedsData of any node.
+func (h *Service) savedFolders(c *rest.Call, app string, revision uint64) (folders []string, needsData bool) {
 	query := appQuery{App: app, Trial: &api.TrialSpec{Revision: revision}} // Without an ID, this starts nothing.
-	for _, e := range (&handlers{Deps: d}).queryApps(c, c.Backend().View(), query).Items {
+	for _, e := range h.queryApps(c, c.Backend().View(), query).Items {
 		needsData = needsData || e.Trial.NeedsData
 		for _, folder := range e.Trial.Written {
 			folders = append(folders, e.Node.Name+": "+folder)
@@ -430,11 +462,12 @@ func (d Deps) SavedFolders(c *rest.Call, app string, revision uint64) (folders [
 	return folders, needsData
 }
 
-// ScanApp implements files.Deps.ScanApp.
-func (d Deps) ScanApp(c *rest.Call, app string, revision uint64, drop bool) []api.Ref {
+// scanApp makes the engines take an app's files as of a revision and, with drop, stop and forget its earlier versions. It returns the
+// running nodes that have not done that yet.
+func (h *Service) scanApp(c *rest.Call, app string, revision uint64, drop bool) []api.Ref {
 	v := c.Backend().View()
-	l := (&handlers{Deps: d}).queryApps(c, v, appQuery{App: app, Trial: &api.TrialSpec{Revision: revision}, Scan: true, Drop: drop})
-	late := slices.DeleteFunc(l.Missing, func(n api.Ref) bool { return !d.Overview.State(v).Alive(n.ID) })
+	l := h.queryApps(c, v, appQuery{App: app, Trial: &api.TrialSpec{Revision: revision}, Scan: true, Drop: drop})
+	late := slices.DeleteFunc(l.Missing, func(n api.Ref) bool { return !h.Overview.State(v).Alive(n.ID) })
 	for _, e := range l.Items {
 		if e.Trial.State != engine.TrialScanned {
 			late = append(late, e.Node)

@@ -1,4 +1,4 @@
-package files
+package apps
 
 import (
 	"cmp"
@@ -10,16 +10,16 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/engine/apps"
+	appengine "github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // The state records an app's deployments from feature level 12. Earlier ones are inferred from the histories of its files. See ADR 0099.
 
-// Deployments returns at most limit of an app's deployments, newest first. It returns nil if there is no such app.
-func Deployments(v fsm.View, app string, limit int) (out []api.Deployment) {
+// deploymentsOf returns at most limit of an app's deployments, newest first. It returns nil if there is no such app.
+func deploymentsOf(v fsm.View, app string, limit int) (out []api.Deployment) {
 	rows, recorded, inferred := appFolderIn(v, app).rows, v.Deployments(app), map[uint64]api.Deployment{}
-	if apps.CheckName(app) != nil || !slices.ContainsFunc(rows, isPresent) {
+	if appengine.CheckName(app) != nil || !slices.ContainsFunc(rows, isPresent) {
 		return nil
 	}
 	for _, d := range recorded {
@@ -52,8 +52,8 @@ func Deployments(v fsm.View, app string, limit int) (out []api.Deployment) {
 	return out
 }
 
-// RecordDeployment proposes r in this node's name, unless the cluster knows this already.
-func RecordDeployment(c *rest.Call, v fsm.View, r fsm.RecordDeployment) error {
+// recordDeployment proposes r in this node's name, unless the cluster knows this already.
+func recordDeployment(c *rest.Call, v fsm.View, r fsm.RecordDeployment) error {
 	all := v.Deployments(r.App)
 	known := len(all) > 0 && r.Keep == 0 && (r.Result == "" || all[0].Result == r.Result || all[0].Result == fsm.DeploymentStarted)
 	if known {

@@ -1,4 +1,4 @@
-package files
+package apps
 
 import (
 	"slices"
@@ -6,18 +6,14 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/engine/apps"
+	appengine "github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // The output of an incremental script is its user's only history, so no request discards it as a side effect. See ADR 0122.
 
-func withDiscard(r *rest.Route) {
-	rest.WithQuery(api.ParamDiscardOutput, "make the change even if an app's incremental script loses its output")(r)
-}
-
 // checkHistories refuses changes in the library of apps that end an incremental script or delete its output, unless the caller consents.
-func (h *handlers) checkHistories(c *rest.Call, changes []fsm.FileChange) error {
+func (h *Service) checkHistories(c *rest.Call, changes []fsm.FileChange) error {
 	if c.Accepts(api.CodeDiscardsOutput) {
 		return nil
 	}
@@ -70,14 +66,14 @@ func discardsOutput(app string, isOutput bool) api.Caution {
 }
 
 // isIncremental reports whether some files of an app include settings with refresh.incremental.
-func (h *handlers) isIncremental(c *rest.Call, f appFolder, files []fsm.FileChange) (bool, error) {
-	i := slices.IndexFunc(files, func(x fsm.FileChange) bool { return x.Path == f.name+"/"+appSettings && !x.Deleted })
+func (h *Service) isIncremental(c *rest.Call, f appFolder, code []fsm.FileChange) (bool, error) {
+	i := slices.IndexFunc(code, func(x fsm.FileChange) bool { return x.Path == f.name+"/"+appSettings && !x.Deleted })
 	if i < 0 {
 		return false, nil
 	}
 
-	text, err := h.readSettings(c, f.library, files[i])
-	declared, _, _ := apps.DeclaredRefresh(text, func(string) bool { return true }) // refreshIn refuses invalid settings.
+	text, err := h.readSettings(c, f.library, code[i])
+	declared, _, _ := appengine.DeclaredRefresh(text, func(string) bool { return true }) // refreshIn refuses invalid settings.
 	return declared != nil && declared.Incremental, err
 }
 
@@ -102,13 +98,13 @@ func (f appFolder) isRemovedBy(changes []fsm.FileChange) bool {
 }
 
 // keepingHistory returns the files of a rollback without their earlier output, if the app's script is incremental before and after it.
-func (h *handlers) keepingHistory(c *rest.Call, f appFolder, code []fsm.FileChange) ([]fsm.FileChange, error) {
+func (h *Service) keepingHistory(c *rest.Call, f appFolder, code []fsm.FileChange) ([]fsm.FileChange, error) {
 	if f.view.RefreshTask(f.name) == nil {
 		return code, nil
 	}
 
-	for _, files := range [][]fsm.FileChange{f.present(), code} {
-		if is, err := h.isIncremental(c, f, files); !is {
+	for _, version := range [][]fsm.FileChange{f.present(), code} {
+		if is, err := h.isIncremental(c, f, version); !is {
 			return code, err
 		}
 	}
@@ -126,7 +122,7 @@ func (f appFolder) keptHistory() (_ fsm.Version, isKept bool) {
 }
 
 // sparedHistory returns the changes that move the output of an incremental script to keptPath.
-func (h *handlers) sparedHistory(c *rest.Call, f appFolder) ([]fsm.FileChange, error) {
+func (h *Service) sparedHistory(c *rest.Call, f appFolder) ([]fsm.FileChange, error) {
 	row := f.view.AppOutput(f.name)
 	output, hasOutput := row.Present()
 	isIncremental, err := h.isIncremental(c, f, f.present())
@@ -138,14 +134,14 @@ func (h *handlers) sparedHistory(c *rest.Call, f appFolder) ([]fsm.FileChange, e
 	return []fsm.FileChange{changeTo(f.keptPath(), output), {Path: row.Path, Deleted: true, If: fsm.Match(row.Modified)}}, nil
 }
 
-// resumedHistory returns the changes that move the output at keptPath back, if files have an incremental script without one.
-func (h *handlers) resumedHistory(c *rest.Call, f appFolder, files []fsm.FileChange) ([]fsm.FileChange, error) {
+// resumedHistory returns the changes that move the output at keptPath back, if code has an incremental script without one.
+func (h *Service) resumedHistory(c *rest.Call, f appFolder, code []fsm.FileChange) ([]fsm.FileChange, error) {
 	kept, isKept := f.keptHistory()
 	if !isKept || isPresent(f.view.AppOutput(f.name)) {
 		return nil, nil
 	}
 
-	if isIncremental, err := h.isIncremental(c, f, files); !isIncremental {
+	if isIncremental, err := h.isIncremental(c, f, code); !isIncremental {
 		return nil, err
 	}
 	return []fsm.FileChange{changeTo(f.name+"/"+fsm.OutputFile, kept), {Path: f.keptPath(), Deleted: true}}, nil

@@ -1,4 +1,4 @@
-package sessions
+package apps
 
 import (
 	"context"
@@ -15,12 +15,12 @@ import (
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
-	"github.com/ushercluster/usher/agent/engine/apps"
+	appengine "github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
 )
 
-func (h *handlers) appSecretRoutes() []rest.Route {
+func (h *Service) secretRoutes() []rest.Route {
 	const all = "/v1/apps/{app}/secrets"
 	return []rest.Route{
 		rest.ListRoute(all, fsm.RoleAdmin, "List an app's secrets, without their values; also for its authors", listAppSecrets,
@@ -47,9 +47,9 @@ func listAppSecrets(c *rest.Call, v fsm.View, w rest.PageRequest) (api.List[api.
 }
 
 // putAppSecret also accepts an app that does not exist yet, which may need the secret for its first start.
-func (h *handlers) putAppSecret(c *rest.Call, in api.SecretValue) (none api.Secret, err error) {
+func (h *Service) putAppSecret(c *rest.Call, in api.SecretValue) (none api.Secret, err error) {
 	cmd := &fsm.SetAppSecret{App: c.Request.PathValue("app"), Variable: c.Request.PathValue("name"), If: c.Condition.Match}
-	if err := apps.CheckName(cmd.App); err != nil {
+	if err := appengine.CheckName(cmd.App); err != nil {
 		return none, rest.Invalid(err.Error(), "")
 	}
 	if len(in.Value) == 0 || len(in.Value) > fsm.MaxSecretBytes || strings.Contains(in.Value, "\x00") {

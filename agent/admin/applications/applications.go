@@ -1,7 +1,9 @@
-package sessions
+// Package applications serves the routes for applications, which assign host names and settings to engines.
+package applications
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -10,37 +12,50 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/access"
+	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/admin/safeguard"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/assertion"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func (h *handlers) applicationRoutes() []rest.Route {
+// Deps holds the dependencies of this package. All are required. admin.Config describes those that the agent provides.
+type Deps struct {
+	Overview            *overview.Service
+	ValidateApplication func(*fsm.Application) error
+	TryEngines          func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult
+	HostProblems        func(fsm.View, *fsm.Application) []string
+	TLSPort             int
+}
+
+// Routes returns the routes of this package.
+func Routes(d Deps) []rest.Route {
 	const tables = fsm.InApplications | fsm.InNodes | fsm.InSettings
 	const one = "/v1/applications/{name}"
 	return []rest.Route{
 		rest.ListRoute("/v1/applications", fsm.RoleViewer, "List the applications, except the default one",
 			listApplications, rest.WithTables(tables)),
 		rest.ShowRoute("/v1/application-status", fsm.RoleViewer, "List the access, health and sessions of all applications",
-			h.applicationStatus, rest.WithFallback),
-		rest.ShowRoute(one, fsm.RoleViewer, "Show an application", h.showApplication, rest.WithTables(tables)),
+			d.Status, rest.WithFallback),
+		rest.ShowRoute(one, fsm.RoleViewer, "Show an application", d.showApplication, rest.WithTables(tables)),
 		rest.ShowRoute(one+"/user", fsm.RoleViewer, "Show the name under which an application's engines know a user", showAssertedUser,
 			rest.WithTables(fsm.InApplications|fsm.InSettings), rest.WithQuery("name", "the user's name, as doors know it")),
 		rest.ShowRoute(one+"/audience", fsm.RoleViewer, "Show who can open an application, or one of its documents or paths", showAudience,
 			rest.WithTables(tables|fsm.InGrants|fsm.InRules), rest.WithQuery("document", "a name or pattern, as in a grant"),
 			rest.WithQuery("path", "a path or pattern, as in a grant")),
-		rest.WriteRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", h.putApplication,
+		rest.WriteRoute(http.MethodPut, one, fsm.KindPutApplication, "Create or update an application", d.putApplication,
 			rest.WithCondition,
 			rest.WithQuery(rest.ParamAccept, "store it despite these problems: engine_unreachable, exceeds_license, or both")),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveApplication, "Remove an application; its hosts and engines move to the "+
 			"default application, but protected engines are closed", removeApplication, rest.WithCondition, rest.WithPreview),
-		rest.InternalRoute(http.MethodPost, tryEnginesPath, "Connect from this node to engine URLs", h.internalTryEngines),
+		rest.InternalRoute(http.MethodPost, tryEnginesPath, "Connect from this node to engine URLs", d.internalTryEngines),
 	}
 }
 
@@ -50,8 +65,9 @@ func listApplications(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[ap
 	}), nil
 }
 
-func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api.ApplicationStatus], _ error) {
-	s, owners := h.Overview.State(v), v.Owners()
+// Status lists the access, health and start page of all applications. It never fails.
+func (d Deps) Status(_ *rest.Call, v fsm.View) (out api.List[api.ApplicationStatus], _ error) {
+	s, owners := d.Overview.State(v), v.Owners()
 	counts := map[string]api.ApplicationStatus{}
 	for _, n := range s.Nodes() {
 		for _, e := range n.Engines {
@@ -66,18 +82,18 @@ func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api
 		}
 	}
 	door := "http://" + s.Local.Door
-	if h.TLSPort != 0 {
+	if d.TLSPort != 0 {
 		door = "https://" + s.Local.Door
 	}
 	for _, a := range v.ApplicationsAndDefault() {
 		st := counts[fsm.ApplicationName(a)]
-		st.Name, st.Access, st.URL = fsm.ApplicationName(a), admitted(v, a), startPage(a, cmp.Or(fsm.SignInURL.In(v.For(a)), door))
+		st.Name, st.Access, st.URL = fsm.ApplicationName(a), admitted(v, a), StartPage(a, cmp.Or(fsm.SignInURL.In(v.For(a)), door))
 		if v.HTTPS(a) && !v.HTTPSPending(a) {
-			st.URL = startPage(a, v.HTTPSOrigin(a, "host", h.TLSPort))
-		} else if port, _ := v.HTTPSPorts(); port != 0 && h.TLSPort == 0 && len(fsm.DoorTrustedNetworks.In(v)) == 0 {
-			st.URL = startPage(a, door) // sign_in.url then names the port for door.https, which does not serve this application
+			st.URL = StartPage(a, v.HTTPSOrigin(a, "host", d.TLSPort))
+		} else if port, _ := v.HTTPSPorts(); port != 0 && d.TLSPort == 0 && len(fsm.DoorTrustedNetworks.In(v)) == 0 {
+			st.URL = StartPage(a, door) // sign_in.url then names the port for door.https, which does not serve this application
 		}
-		st.OpenTo = audiences(v)(a, "")
+		st.OpenTo = Audiences(v)(a, "")
 		st.Unused = a == nil && grant.DefaultUnused(v)
 		out.Items = append(out.Items, st)
 	}
@@ -97,8 +113,8 @@ func admitted(v fsm.View, a *fsm.Application) string {
 	return v.Access(a)
 }
 
-// startPage returns an application's URL with the scheme and port of the URL like, or "" if it has no definite host.
-func startPage(a *fsm.Application, like string) string {
+// StartPage returns an application's URL with the scheme and port of the URL like, or "" if it has no definite host.
+func StartPage(a *fsm.Application, like string) string {
 	u, err := url.Parse(like)
 	if err != nil || a == nil {
 		return ""
@@ -111,20 +127,20 @@ func startPage(a *fsm.Application, like string) string {
 	return ""
 }
 
-func (h *handlers) showApplication(c *rest.Call, v fsm.View) (api.Application, error) {
-	return h.application(c, v, c.Request.PathValue("name"))
+func (d Deps) showApplication(c *rest.Call, v fsm.View) (api.Application, error) {
+	return d.application(c, v, c.Request.PathValue("name"))
 }
 
 // application returns an application together with the problems that prevent users from reaching it.
-func (h *handlers) application(c *rest.Call, v fsm.View, name string) (api.Application, error) {
-	a, err := applicationIn(v, name)
+func (d Deps) application(c *rest.Call, v fsm.View, name string) (api.Application, error) {
+	a, err := Find(v, name)
 	if err == nil {
 		row := v.Application(name)
-		a.HostProblems = slices.Concat(h.HostProblems(v, row), h.portProblems(c, v, row), variableProblems(row), duplicateProblems(v, row))
+		a.HostProblems = slices.Concat(d.HostProblems(v, row), d.portProblems(c, v, row), variableProblems(row), duplicateProblems(v, row))
 		if w := tiedWarning(v, row); w != nil {
 			a.HostProblems = append(a.HostProblems, w.String())
 		}
-		a.NeedsHTTPS = safeguard.NeedsHTTPS(v, v, row, h.TLSPort)
+		a.NeedsHTTPS = safeguard.NeedsHTTPS(v, v, row, d.TLSPort)
 		if why := grant.NobodyGranted(v, row); why != "" {
 			a.HostProblems = append(a.HostProblems, why+"; "+access.GrantAdvice(v, row))
 		}
@@ -150,7 +166,7 @@ func variableProblems(a *fsm.Application) (out []string) {
 func showAssertedUser(c *rest.Call, v fsm.View) (api.AssertedUser, error) {
 	name := c.Request.PathValue("name")
 	if name != fsm.DefaultApplication {
-		if _, err := applicationIn(v, name); err != nil {
+		if _, err := Find(v, name); err != nil {
 			return api.AssertedUser{}, err
 		}
 	}
@@ -169,7 +185,8 @@ func showAssertedUser(c *rest.Call, v fsm.View) (api.AssertedUser, error) {
 	return out, nil
 }
 
-func applicationIn(v fsm.View, name string) (api.Application, error) {
+// Find returns the application with a name, or the problem that there is none.
+func Find(v fsm.View, name string) (api.Application, error) {
 	if row := v.Application(name); row != nil {
 		return applicationOf(v, row), nil
 	}
@@ -185,7 +202,7 @@ func applicationIn(v fsm.View, name string) (api.Application, error) {
 func applicationOf(v fsm.View, a *fsm.Application) api.Application {
 	out := api.Application{
 		Row: rest.RowOf(a.Meta), Name: a.Name, By: a.By, At: a.At.Time(), EngineIDs: []peer.EngineID{},
-		ApplicationSpec: ApplicationSpec(a), EngineNames: a.EngineNames,
+		ApplicationSpec: Spec(a), EngineNames: a.EngineNames,
 	}
 	all, nodes := v.Owners(), v.Nodes()
 	for _, n := range nodes {
@@ -205,8 +222,8 @@ func applicationOf(v fsm.View, a *fsm.Application) api.Application {
 	return out
 }
 
-// ApplicationSpec returns the definition of a stored application.
-func ApplicationSpec(a *fsm.Application) api.ApplicationSpec {
+// Spec returns the definition of a stored application.
+func Spec(a *fsm.Application) api.ApplicationSpec {
 	return api.ApplicationSpec{
 		Hosts: a.Hosts, Engines: a.Engines, Maintenance: a.Maintenance, Seats: a.Seats,
 		RequestHeaders: rest.MapOf(a.Request), AnswerHeaders: rest.MapOf(a.Answer), Settings: rest.MapOf(a.Settings),
@@ -214,8 +231,8 @@ func ApplicationSpec(a *fsm.Application) api.ApplicationSpec {
 	}
 }
 
-// ApplicationRow is the reverse of ApplicationSpec.
-func ApplicationRow(name string, in api.ApplicationSpec) fsm.Application {
+// Row is the reverse of ApplicationSpec.
+func Row(name string, in api.ApplicationSpec) fsm.Application {
 	row := fsm.Application{
 		Name: name, Hosts: in.Hosts, Engines: in.Engines, Maintenance: in.Maintenance, Seats: in.Seats,
 		Request: rest.PairsOf(in.RequestHeaders), Answer: rest.PairsOf(in.AnswerHeaders), Settings: rest.PairsOf(in.Settings),
@@ -225,7 +242,7 @@ func ApplicationRow(name string, in api.ApplicationSpec) fsm.Application {
 	return row
 }
 
-func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.Application, error) {
+func (d Deps) putApplication(c *rest.Call, in api.ApplicationSpec) (api.Application, error) {
 	name := c.Request.PathValue("name")
 	v, err := c.Read()
 	if err != nil {
@@ -235,17 +252,17 @@ func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.App
 	if old := v.Application(name); old != nil && in.EngineURLs == nil && len(in.EngineNodes)+len(in.EngineTags) == 0 {
 		in.EngineURLs, in.EngineNodes, in.EngineTags = old.EngineURLs, old.EngineNodes, old.EngineTags
 	}
-	row := ApplicationRow(name, in)
-	if err := h.ValidateApplication(&row); err != nil {
+	row := Row(name, in)
+	if err := d.ValidateApplication(&row); err != nil {
 		return api.Application{}, rest.Invalid(err.Error(), "")
 	}
 	if _, err := c.Propose(&fsm.PutApplication{Application: row, If: c.Condition.Match}); err != nil {
 		return api.Application{}, err
 	}
 
-	out, err := h.application(c, c.View, name)
+	out, err := d.application(c, c.View, name)
 	out.EngineChecks = c.EngineChecks()
-	if why := access.ClosedEngines(h.Overview.State(c.View)); why != "" {
+	if why := access.ClosedEngines(d.Overview.State(c.View)); why != "" {
 		out.HostProblems = append(out.HostProblems, why+"; "+access.ClosedAdvice)
 	}
 	return out, err
@@ -254,4 +271,32 @@ func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.App
 func removeApplication(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	_, err := c.Propose(&fsm.RemoveApplication{Name: c.Request.PathValue("name"), If: c.Condition.Match})
 	return api.Nothing{}, err
+}
+
+func showAudience(c *rest.Call, v fsm.View) (api.Audience, error) {
+	name := c.Request.PathValue("name")
+	if _, err := Find(v, name); err != nil && name != fsm.DefaultApplication {
+		return api.Audience{}, err
+	}
+	access, err := projection.AccessTo(v, v.Application(name))
+	if err != nil {
+		return api.Audience{}, err
+	}
+	return *access.Audience(c.Param("document"), c.Param("path")), nil
+}
+
+// Audiences returns a function that says who can open a document of an application, or returns nil if the doors cannot use its settings.
+// It compiles each application's grants once.
+func Audiences(v fsm.View) func(a *fsm.Application, document string) *api.Audience {
+	known := map[*fsm.Application]*projection.Access{}
+	return func(a *fsm.Application, document string) *api.Audience {
+		if known[a] == nil {
+			access, err := projection.AccessTo(v, a)
+			if err != nil { // A warning reports that.
+				return nil
+			}
+			known[a] = access
+		}
+		return known[a].Audience(document, "")
+	}
 }

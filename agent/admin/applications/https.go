@@ -1,4 +1,4 @@
-package sessions
+package applications
 
 import (
 	"context"
@@ -17,13 +17,13 @@ import (
 
 // portProblems asks the live nodes which of the ports for an application with door.https they cannot bind. Each node also warns of
 // that, but only in its own status.
-func (h *handlers) portProblems(c *rest.Call, v fsm.View, a *fsm.Application) (out []string) {
+func (d Deps) portProblems(c *rest.Call, v fsm.View, a *fsm.Application) (out []string) {
 	const pause, tries = 50 * time.Millisecond, 20
 	if !v.HTTPS(a) {
 		return nil
 	}
 	var nodes []api.Ref
-	s := h.Overview.State(v)
+	s := d.Overview.State(v)
 	for _, n := range v.Nodes() {
 		if s.Alive(n.ID) {
 			nodes = append(nodes, rest.RefOf(v, n.ID))

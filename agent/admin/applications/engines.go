@@ -1,4 +1,4 @@
-package sessions
+package applications
 
 import (
 	"context"
@@ -169,11 +169,11 @@ func (r EngineReviewer) try(ctx context.Context, c *rest.Call, t *nodeTrial) {
 
 const tryEnginesPath = "/v1/internal/try-engines"
 
-func (h *handlers) internalTryEngines(c *rest.Call, q rpc.EngineTrial) (rpc.EngineTrialResult, error) {
+func (d Deps) internalTryEngines(c *rest.Call, q rpc.EngineTrial) (rpc.EngineTrialResult, error) {
 	if len(q.URLs) > fsm.MaxApplications*fsm.MaxEngines {
 		return rpc.EngineTrialResult{}, rest.Invalid("there are too many URLs", "")
 	}
-	return h.TryEngines(c.BoundedContext(), q), nil
+	return d.TryEngines(c.BoundedContext(), q), nil
 }
 
 // engineCount returns how many engines a node would have in the second state.

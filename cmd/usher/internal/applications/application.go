@@ -1,4 +1,5 @@
-package sessions
+// Package applications implements the commands that define applications, with their engines and certificates.
+package applications
 
 import (
 	"context"
@@ -17,7 +18,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func applicationCommand(p *command.Program) *cli.Command {
+// Command returns usher application.
+func Command(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "application", Usage: "serve several web applications, each at its own host names",
 		Description: "Hosts and engines that are not assigned to an application belong to the application named default, which uses " +
@@ -428,3 +430,27 @@ func applicationRemove(c *command.Call) error {
 }
 
 func presetNames() string { return strings.Join(presets.Names(), ", ") }
+
+// PrintAudience says who can open a document or a path of an application, or the application if both are empty. It prints nothing with
+// --output json.
+func PrintAudience(c *command.Call, application, document, path string) error {
+	if c.CLI.String("output") == command.FormatJSON {
+		return nil
+	}
+	what := "application " + application
+	if document == "*" {
+		document = "" // Most applications have no documents, and their pages open with any grant.
+	} else if document != "" && application == fsm.AppsEngine {
+		what = "app " + document
+	} else if document+path != "" {
+		what = document + path + " in " + what
+	}
+	a, err := command.Request(c, func(ctx context.Context) (api.Audience, error) {
+		return c.API.Audience(ctx, application, document, path)
+	})
+	if err == nil {
+		return c.Print(a, func(o *output.Printer) { o.Line("who can open %s: %s", what, output.Audience(&a)) })
+	}
+	c.Warn("cannot tell who can open %s now (%v); check with usher route explain", what, err)
+	return nil
+}

@@ -1,4 +1,4 @@
-package files
+package apps
 
 import (
 	"net/http"

@@ -1,4 +1,4 @@
-package files
+package apps
 
 import (
 	"net/http"
@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin/access"
+	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/cadence"
-	"github.com/ushercluster/usher/agent/engine/apps"
+	appengine "github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -23,13 +24,13 @@ const (
 	exitWait   = 10 * time.Second // for what an app without a home has saved at its exit to be published
 )
 
-func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
+func (h *Service) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 	var in api.RollbackSpec
 	if err := c.DecodeLarge(&in, rest.MaxBody); err != nil {
 		return nil, err
 	}
 	if in.Revision != f.newest {
-		return nil, Overtaken(f.name)
+		return nil, overtaken(f.name)
 	}
 	code, err := f.rollBackTo(codeFor(in, f.view.Deployments(f.name)))
 	if err == nil {
@@ -48,10 +49,10 @@ func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 		err = h.requireConsent(c, f, code)
 	}
 	if err != nil || !in.Data {
-		return func(report progressFunc) (api.Published, error) { return h.switchCode(c, f, code, report) }, err
+		return func(report files.ProgressFunc) (api.Published, error) { return h.switchCode(c, f, code, report) }, err
 	}
 	d, _ := f.deployment(in.To) // Without To, it has no data.
-	if d.Data.Files == 0 || h.DataLibrary(c) != api.AppDataLibrary {
+	if d.Data.Files == 0 || h.dataLibrary(c) != api.AppDataLibrary {
 		return nil, rest.NewProblem(http.StatusConflict, api.CodeConflict,
 			"the deployment has no recorded data in library "+api.AppDataLibrary, "roll back without the data")
 	}
@@ -63,14 +64,14 @@ func (h *handlers) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 	}
 	data, err := now.filesAt(d.Data)
 	if err == nil {
-		err = RecordDeployment(c, f.view, fsm.RecordDeployment{App: f.name, Revision: f.newest, Keep: in.To})
+		err = recordDeployment(c, f.view, fsm.RecordDeployment{App: f.name, Revision: f.newest, Keep: in.To})
 	}
-	return func(report progressFunc) (api.Published, error) {
+	return func(report files.ProgressFunc) (api.Published, error) {
 		return h.replaceAll(c, f, now.library, code, data, report)
 	}, err
 }
 
-func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
+func (h *Service) removeApp(c *rest.Call, f appFolder) (publication, error) {
 	var in api.AppRemoval
 	if err := c.DecodeLarge(&in, rest.MaxBody); err != nil {
 		return nil, err
@@ -89,12 +90,12 @@ func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
 		return nil, err
 	}
 
-	return func(report progressFunc) (out api.Published, err error) {
+	return func(report files.ProgressFunc) (out api.Published, err error) {
 		if remove != nil {
 			out, err = remove(report)
 		}
 		if err == nil && hasHistory {
-			_, err = h.publish(c, f.library, []fsm.FileChange{{Path: f.keptPath(), Deleted: true}}, report)
+			_, err = h.Publish(c, f.library, []fsm.FileChange{{Path: f.keptPath(), Deleted: true}}, report)
 		}
 		if err == nil && hasRights {
 			err = endRights(c, f.name, held, &out)
@@ -104,13 +105,13 @@ func (h *handlers) removeApp(c *rest.Call, f appFolder) (publication, error) {
 	}, nil
 }
 
-func (h *handlers) removeFiles(c *rest.Call, f appFolder, in api.AppRemoval) (_ publication, err error) {
+func (h *Service) removeFiles(c *rest.Call, f appFolder, in api.AppRemoval) (_ publication, err error) {
 	// Data may be left of an app whose code is gone.
-	if data := folderIn(f.view, h.DataLibrary(c), f.name); !in.KeepData && slices.ContainsFunc(data.rows, isPresent) {
+	if data := folderIn(f.view, h.dataLibrary(c), f.name); !in.KeepData && slices.ContainsFunc(data.rows, isPresent) {
 		if name, path := data.library.Name, f.name+"/*"; name != api.AppDataLibrary && !c.Caller.Scope.IncludesFile(name, path) {
 			return nil, rest.OutOfScope(c.Caller.Scope, name+"/"+path)
 		}
-		return func(report progressFunc) (api.Published, error) {
+		return func(report files.ProgressFunc) (api.Published, error) {
 			return h.replaceAll(c, f, data.library, nil, nil, report)
 		}, nil
 	}
@@ -124,7 +125,7 @@ func (h *handlers) removeFiles(c *rest.Call, f appFolder, in api.AppRemoval) (_ 
 	if in.KeepData {
 		spared, err = h.sparedHistory(c, f)
 	}
-	return func(report progressFunc) (api.Published, error) {
+	return func(report files.ProgressFunc) (api.Published, error) {
 		out, err := h.replaceCode(c, f, spared, false, report)
 		if err == nil {
 			_ = h.awaitEngines(c, f.name, out.At, true) // An engine that has missed this stops the app after its last user.
@@ -135,10 +136,10 @@ func (h *handlers) removeFiles(c *rest.Call, f appFolder, in api.AppRemoval) (_ 
 
 // switchCode is replaceCode for a deployment or rollback, which records the app's data as it is published at that moment. An app with
 // data: true has to stop for its new code anyway, so switchCode stops it first, and the record has all that it has saved.
-func (h *handlers) switchCode(c *rest.Call, f appFolder, want []fsm.FileChange, report progressFunc) (out api.Published, err error) {
+func (h *Service) switchCode(c *rest.Call, f appFolder, want []fsm.FileChange, report files.ProgressFunc) (out api.Published, err error) {
 	var row *fsm.Library
 	if keeps, _ := h.declaredData(c, f.name, f.serving()); keeps && len(f.changesTo(want)) > 0 {
-		row = f.view.Library(h.DataLibrary(c))
+		row = f.view.Library(h.dataLibrary(c))
 	}
 	if row != nil {
 		refused := h.whileStopped(c, row, []string{f.name}, report, func() error {
@@ -162,11 +163,11 @@ func (h *handlers) switchCode(c *rest.Call, f appFolder, want []fsm.FileChange, 
 }
 
 // hasData reports whether an app has data: true, or had that when it was removed without its data.
-func (h *handlers) hasData(c *rest.Call, f appFolder) bool {
+func (h *Service) hasData(c *rest.Call, f appFolder) bool {
 	serving := f.serving()
 	if len(serving) == 0 {
-		data := f.view.Library(h.DataLibrary(c))
-		return data != nil && isPresent(f.view.File(data.ID(), f.name+"/"+apps.DeployedFile))
+		data := f.view.Library(h.dataLibrary(c))
+		return data != nil && isPresent(f.view.File(data.ID(), f.name+"/"+appengine.DeployedFile))
 	}
 	keeps, _ := h.declaredData(c, f.name, serving)
 	return keeps
@@ -174,7 +175,9 @@ func (h *handlers) hasData(c *rest.Call, f appFolder) bool {
 
 // replaceAll stops an app, and replaces first its code and then its data in the library row. The change of the code records the data that
 // is about to go.
-func (h *handlers) replaceAll(c *rest.Call, f appFolder, row *fsm.Library, code, data []fsm.FileChange, report progressFunc) (api.Published, error) {
+func (h *Service) replaceAll(
+	c *rest.Call, f appFolder, row *fsm.Library, code, data []fsm.FileChange, report files.ProgressFunc,
+) (api.Published, error) {
 	var out api.Published
 	err := h.whileStopped(c, row, []string{f.name}, report, func() (err error) {
 		if out, err = h.replaceCode(c, f, code, code != nil, report); err != nil {
@@ -187,7 +190,7 @@ func (h *handlers) replaceAll(c *rest.Call, f appFolder, row *fsm.Library, code,
 			}
 			err = h.whileStopped(c, row, []string{f.name}, report, func() error { // An app that was idle may have started in the meantime.
 				for part := range slices.Chunk(folderIn(c.Backend().View(), row.Name, f.name).changesTo(data), fsm.MaxPublished) {
-					if _, err := h.publish(c, row, part, report); err != nil {
+					if _, err := h.Publish(c, row, part, report); err != nil {
 						return err
 					}
 				}
@@ -204,7 +207,7 @@ func (h *handlers) replaceAll(c *rest.Call, f appFolder, row *fsm.Library, code,
 }
 
 // awaitEngines waits until the running engines have the code that an app has from a revision on. With drop, they run no other.
-func (h *handlers) awaitEngines(c *rest.Call, app string, revision uint64, drop bool) error {
+func (h *Service) awaitEngines(c *rest.Call, app string, revision uint64, drop bool) error {
 	defer c.RestartTimeout()
 	limit := engineWait
 	if drop {
@@ -212,7 +215,7 @@ func (h *handlers) awaitEngines(c *rest.Call, app string, revision uint64, drop 
 	}
 	for began := time.Now(); ; {
 		c.RestartTimeout()
-		late := h.ScanApp(c, app, revision, drop)
+		late := h.scanApp(c, app, revision, drop)
 		if len(late) == 0 {
 			return nil
 		} else if time.Since(began) >= limit || cadence.Sleep(c.Ctx, time.Second) != nil {

@@ -1,4 +1,4 @@
-package sessions
+package apps
 
 import (
 	"fmt"
@@ -19,9 +19,9 @@ import (
 // outputDelay is how long new output may take to reach the users of a node. It allows for an app's default start_timeout.
 const outputDelay = 5 * time.Minute
 
-// RefreshEngine implements files.Deps.RefreshEngine.
-func (d Deps) RefreshEngine(c *rest.Call) string {
-	if engines := (&handlers{Deps: d}).queryApps(c, c.Backend().View(), appQuery{}).Items; len(engines) > 0 {
+// refreshEngine returns the name of the engines that run the scripts of apps.
+func (h *Service) refreshEngine(c *rest.Call) string {
+	if engines := h.queryApps(c, c.Backend().View(), appQuery{}).Items; len(engines) > 0 {
 		return engines[0].Engine
 	}
 	return fsm.AppsEngine

@@ -1,4 +1,4 @@
-package files
+package apps
 
 import (
 	"cmp"
@@ -11,10 +11,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/cadence"
-	"github.com/ushercluster/usher/agent/engine/apps"
+	appengine "github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
@@ -59,7 +60,7 @@ type appDataRequest struct {
 	Name string `json:"name"`
 }
 
-func (h *handlers) appDataRoutes() []rest.Route {
+func (h *Service) dataRoutes() []rest.Route {
 	return []rest.Route{
 		rest.InternalRoute(http.MethodPost, pausePath, "Stop an app on its home while its data is changed",
 			func(_ *rest.Call, in pauseRequest) (pauseState, error) { return h.pauseHere(in), nil }),
@@ -67,11 +68,13 @@ func (h *handlers) appDataRoutes() []rest.Route {
 	}
 }
 
-// publish applies file changes on behalf of the caller. It prepares the data folders that they need, and stops the apps whose data they
+// Publish applies file changes on behalf of the caller. It prepares the data folders that they need, and stops the apps whose data they
 // change.
-func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, report progressFunc) (out api.Published, _ error) {
-	before, isData := c.Backend().View(), sync.OnceValue(func() bool { return row.Name == h.DataLibrary(c) })
-	if err := checkTwins(before, row, changes); err != nil {
+func (h *Service) Publish(
+	c *rest.Call, row *fsm.Library, changes []fsm.FileChange, report files.ProgressFunc,
+) (out api.Published, _ error) {
+	before, isData := c.Backend().View(), sync.OnceValue(func() bool { return row.Name == h.dataLibrary(c) })
+	if err := files.CheckTwins(before, row, changes); err != nil {
 		return out, err
 	}
 	var names []string
@@ -105,17 +108,18 @@ func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileCha
 	return out, err
 }
 
-// checkTwins refuses a path if the library has the same name in its escaped or its plain form, because a folder has one file for both.
-func checkTwins(v fsm.View, row *fsm.Library, changes []fsm.FileChange) error {
-	for _, change := range changes {
-		twin := library.TwinOf(v, row.ID(), change.Path)
-		deletes := func(c fsm.FileChange) bool { return c.Deleted && strings.HasPrefix(c.Path+"/", twin+"/") }
-		if twin != "" && !change.Deleted && !slices.ContainsFunc(changes, deletes) {
-			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
-				fmt.Sprintf("cannot write %.256q, because library %s has that name as %.256q", change.Path, row.Name, twin), "use that name")
+// publishNow is Publish without the care for the data of apps.
+func (h *Service) publishNow(c *rest.Call, row *fsm.Library, changes []fsm.FileChange, report files.ProgressFunc) (api.Published, error) {
+	for i := range changes {
+		if err := files.CheckNotIgnored(row, changes[i].Path); err != nil {
+			return api.Published{}, err
 		}
 	}
-	return nil
+	refreshes, changes, err := h.planRefreshes(c, row, changes)
+	if err != nil {
+		return api.Published{}, err
+	}
+	return files.Commit(c, h.Files, row, changes, refreshes, report)
 }
 
 // conditionOf returns the condition that a file is as it is in v.
@@ -146,7 +150,7 @@ type stoppedApp string
 
 // whileStopped stops those of some apps that have a home, waits until their data is published, and calls change. The apps' requests wait
 // until it returns. Calls can be nested.
-func (h *handlers) whileStopped(c *rest.Call, row *fsm.Library, names []string, report progressFunc, change func() error) error {
+func (h *Service) whileStopped(c *rest.Call, row *fsm.Library, names []string, report files.ProgressFunc, change func() error) error {
 	if len(names) == 0 {
 		return change()
 	}
@@ -189,7 +193,7 @@ func (h *handlers) whileStopped(c *rest.Call, row *fsm.Library, names []string, 
 }
 
 // pauseAll begins, renews or ends the pauses of apps, and returns one that has not stopped yet.
-func (h *handlers) pauseAll(ctx context.Context, c *rest.Call, id uint64, names []string, resume bool) (waiting string, _ error) {
+func (h *Service) pauseAll(ctx context.Context, c *rest.Call, id uint64, names []string, resume bool) (waiting string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, rest.PeerTimeout)
 	defer cancel()
 	for _, app := range names {
@@ -216,7 +220,7 @@ func (h *handlers) pauseAll(ctx context.Context, c *rest.Call, id uint64, names 
 	return waiting, nil
 }
 
-func (h *handlers) pauseHere(in pauseRequest) (out pauseState) {
+func (h *Service) pauseHere(in pauseRequest) (out pauseState) {
 	if in.Resume {
 		h.Pauses.Resume(in.Library, in.App)
 	} else if done, err := h.Pauses.Pause(in.Library, in.App); err == nil || errors.Is(err, home.ErrNoApp) {
@@ -227,27 +231,27 @@ func (h *handlers) pauseHere(in pauseRequest) (out pauseState) {
 	return out
 }
 
-// declaredData is apps.DeclaredData for an app with the given files.
-func (h *handlers) declaredData(c *rest.Call, app string, files []fsm.FileChange) (keeps, says bool) {
+// declaredData is appengine.DeclaredData for an app with the given files.
+func (h *Service) declaredData(c *rest.Call, app string, code []fsm.FileChange) (keeps, says bool) {
 	isSettings := func(f fsm.FileChange) bool { return f.Path == app+"/"+appSettings }
-	if !slices.ContainsFunc(files, isSettings) || apps.CheckName(app) != nil {
+	if !slices.ContainsFunc(code, isSettings) || appengine.CheckName(app) != nil {
 		return false, false
 	}
-	text, err := h.readAppFile(c, app+"/"+appSettings, files)
+	text, err := h.readAppFile(c, app+"/"+appSettings, code)
 	if err != nil {
 		return false, true // The publication reports missing content, and the engine a missing folder.
 	}
-	return apps.DeclaredData(text)
+	return appengine.DeclaredData(text)
 }
 
 // prepareData creates an app's data folder, and the library for it, if the app's files declare data.
-func (h *handlers) prepareData(c *rest.Call, app string, files []fsm.FileChange) (err error) {
-	if keeps, _ := h.declaredData(c, app, files); !keeps {
+func (h *Service) prepareData(c *rest.Call, app string, code []fsm.FileChange) (err error) {
+	if keeps, _ := h.declaredData(c, app, code); !keeps {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.Ctx, replicaWithin)
 	defer cancel()
-	for name := h.DataLibrary(c); ; {
+	for name := h.dataLibrary(c); ; {
 		v := c.Backend().View()
 		switch l := v.Library(name); {
 		case l == nil && c.Backend().Raft().Leader == c.Self():
@@ -270,7 +274,7 @@ func (h *handlers) prepareData(c *rest.Call, app string, files []fsm.FileChange)
 }
 
 // makeFolder publishes a directory in the node's name, because the caller's token may be limited to the app's code.
-func (h *handlers) makeFolder(ctx context.Context, c *rest.Call, id uint64, name string) error {
+func (h *Service) makeFolder(ctx context.Context, c *rest.Call, id uint64, name string) error {
 	entry := fsm.FileChange{Path: folder.DirEntryOf(name), Content: fsm.Content(content.New().ID()), Changed: fsm.StampOf(c.Now())}
 	_, err := h.Files.Publish(ctx, id, []fsm.FileChange{entry}, func(ctx context.Context, p fsm.Publication) (fsm.Result, error) {
 		return c.Backend().Apply(ctx, asNode(c.Self(), &fsm.PublishFound{Node: c.Self(), Library: id, Publication: p}))
@@ -280,10 +284,10 @@ func (h *handlers) makeFolder(ctx context.Context, c *rest.Call, id uint64, name
 
 // createAppData creates the library for data on the same nodes as that of the apps. Only the leader can do that in its own name.
 func createAppData(c *rest.Call, in appDataRequest) (api.Nothing, error) {
-	code, err := libraryIn(c.Backend().View(), api.AppsLibrary)
+	code, err := files.FindLibrary(c.Backend().View(), api.AppsLibrary)
 	if err == nil {
-		spec := api.LibrarySpec{Mode: fsm.ModeFolder, OneWriter: []string{"*"}, Ignore: []string{apps.TemporaryFiles}, Tags: code.Nodes}
-		_, err = c.Backend().Apply(c.Ctx, asNode(c.Self(), LibraryCommand(in.Name, spec, fsm.Absent)))
+		spec := api.LibrarySpec{Mode: fsm.ModeFolder, OneWriter: []string{"*"}, Ignore: []string{appengine.TemporaryFiles}, Tags: code.Nodes}
+		_, err = c.Backend().Apply(c.Ctx, asNode(c.Self(), files.LibraryCommand(in.Name, spec, fsm.Absent)))
 	}
 	return api.Nothing{}, err
 }

@@ -64,16 +64,12 @@ func addCommands(h *machine.Host) {
 	p := h.Program
 	p.ExplainLocal = machine.Explain
 	p.Tree = func() []*cli.Command {
-		node := machine.Commands(h)
-		started := 1 + slices.IndexFunc(node, func(c *cli.Command) bool { return c.Name == "agent" }) // from init to agent
-		operate := cluster.Commands(p)
-		watched := 1 + slices.IndexFunc(operate, func(c *cli.Command) bool { return c.Name == "status" }) // members and status
 		return slices.Concat(
 			command.Group("Get started", demo.Command(p, h.Node.Init)),
-			command.Group("Get started", node[:started]...),
-			command.Group("Get started", operate[:watched]...),
-			command.Group("Manage this machine", node[started:]...),
-			command.Group("Operate the cluster", operate[watched:]...),
+			command.Group("Get started", machine.SetupCommands(h)...),
+			command.Group("Get started", cluster.StatusCommands(p)...),
+			command.Group("Manage this machine", machine.Commands(h)...),
+			command.Group("Operate the cluster", cluster.Commands(p)...),
 			command.Group("Serve applications", apps.Command(p), applications.Command(p)),
 			command.Group("Serve applications", sessions.Commands(p)...),
 			command.Group("Control access", append(access.Commands(p), licenses.Command(p))...),

@@ -14,14 +14,21 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// Commands returns the commands that operate a cluster.
-func Commands(p *command.Program) []*cli.Command {
+// StatusCommands returns the commands that give a first view of the cluster.
+func StatusCommands(p *command.Program) []*cli.Command {
 	return []*cli.Command{
 		{
 			Name: "members", Usage: "list or watch the nodes; the same as usher node list", Flags: listFlags(),
 			Action: p.Action(command.Exactly(0), nodeList),
 		},
-		statusCommand(p), consoleCommand(p), warningCommand(p), nodeCommand(p),
+		statusCommand(p),
+	}
+}
+
+// Commands returns the commands that operate a cluster.
+func Commands(p *command.Program) []*cli.Command {
+	return []*cli.Command{
+		consoleCommand(p), warningCommand(p), nodeCommand(p),
 		settingCommand(p), auditCommand(p), centralCommand(p), clusterCommand(p), caCommand(p),
 	}
 }

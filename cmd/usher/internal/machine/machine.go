@@ -26,12 +26,14 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Commands returns the commands that set up, run and remove the local node.
+// SetupCommands returns the commands that make this machine a node and run its agent.
+func SetupCommands(h *Host) []*cli.Command {
+	return []*cli.Command{h.initCommand(), h.joinTokenCommand(), h.joinCommand(), h.agentCommand()}
+}
+
+// Commands returns the commands that manage this machine.
 func Commands(h *Host) []*cli.Command {
-	return []*cli.Command{
-		h.initCommand(), h.joinTokenCommand(), h.joinCommand(), h.agentCommand(), engineCommand(h.Program), validateCommand(h.Program),
-		edgeCommand(h.Program), h.serviceCommand(), h.leaveCommand(),
-	}
+	return []*cli.Command{engineCommand(h.Program), validateCommand(h.Program), edgeCommand(h.Program), h.serviceCommand(), h.leaveCommand()}
 }
 
 // RepairCommands returns the commands that diagnose and recover the local node.

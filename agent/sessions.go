@@ -201,8 +201,8 @@ func (n newcomers) outages() (out []rpc.Outage) {
 	all, applications := n.door.Outages()
 	for _, o := range all {
 		out = append(out, rpc.Outage{
-			Application: cmp.Or(o.Application, fsm.DefaultApplication), Reason: o.Reason, Causes: o.Causes, Unreported: o.Unreported,
-			OnlyCause: applications == 1 && !n.refusedDespiteEngines(),
+			Application: cmp.Or(o.Application, fsm.DefaultApplication), Reason: o.Reason, Summary: o.Summary, Causes: o.Causes,
+			Unreported: o.Unreported, OnlyCause: applications == 1 && !n.refusedDespiteEngines(),
 		})
 	}
 	return out

@@ -345,6 +345,9 @@ func testRestrictedApplicationWithoutGrantsCausesAWarning(t *testing.T) {
 		!slices.Equal(warned(), []string{"bi"}) {
 		t.Errorf("restricting bi gives the problems %v, and Warnings names %v, %v; want both to name bi", a.HostProblems, warned(), err)
 	}
+	if want := (api.Action{Command: "grant add", Name: "bi"}); len(a.Advice) != 1 || !slices.Contains(a.Advice[0].Actions, want) {
+		t.Errorf("the advice is %#v, want one with the action %v", a.Advice, want)
+	}
 	grant("bi")
 	if a, err := c.Application(ctx, "bi"); err != nil || len(a.HostProblems) != 0 || len(warned()) != 0 {
 		t.Errorf("with a grant, bi has the problems %v, and Warnings names %v, %v; want none", a.HostProblems, warned(), err)

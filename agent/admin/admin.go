@@ -16,7 +16,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -162,7 +161,7 @@ type Config struct {
 	// HashPassword returns the hash of a password that is stored in the state.
 	HashPassword func(ctx context.Context, password string) (string, error)
 	// HostProblems describes what prevents users from reaching an application's hosts. With a nil application it checks all hosts.
-	HostProblems func(fsm.View, *fsm.Application) []string
+	HostProblems func(fsm.View, *fsm.Application) []api.Advice
 	// PageLife returns how long the doors let an application's sessions with a WebSocket live. It may be nil.
 	PageLife func(fsm.View, *fsm.Application) func(documents []string) time.Duration
 
@@ -309,8 +308,11 @@ func New(cfg Config) *Server {
 // checkPorts implements rest.Check.
 func (cfg *Config) checkPorts(_ *rest.Call, t safeguard.Trial, _ *safeguard.Verdict) error {
 	if err := cfg.CheckPorts(t.Before, t.After); err != nil {
-		advice, _ := errors.AsType[*api.Problem](err)
-		return rest.Invalid(err.Error(), cmp.Or(advice, &api.Problem{}).Next)
+		p := rest.Invalid(err.Error(), "")
+		if advice, ok := errors.AsType[*api.Problem](err); ok {
+			p.Next, p.Actions = advice.Next, advice.Actions
+		}
+		return p
 	}
 	return nil
 }

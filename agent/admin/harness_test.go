@@ -117,7 +117,7 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 
 		ValidateApplication: func(*fsm.Application) error { return nil },
 		ValidateProvider:    func(*fsm.Provider) error { return nil },
-		HostProblems:        func(fsm.View, *fsm.Application) []string { return nil },
+		HostProblems:        func(fsm.View, *fsm.Application) []api.Advice { return nil },
 		WaitReason:          func(fsm.View, *fsm.Task, *fsm.Occurrence) string { return "" },
 		TaskRules:           func() scheduler.BlockingRule { return nil },
 		RulesLeftEmpty:      func(_ fsm.View, _, _ []*fsm.Node) []string { return nil },

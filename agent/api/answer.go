@@ -33,6 +33,8 @@ type List[T any] struct {
 	Missing []Ref `json:"missing,omitempty"`
 	// Failures holds the errors that some of the missing nodes returned. Only the list of snapshots sets it.
 	Failures []string `json:"failures,omitempty"`
+	// Failed names the nodes that returned those errors.
+	Failed []Ref `json:"failed,omitempty"`
 	// Gathering and Renewing are set only with the option Soon, while nodes are still being queried. Gathering means that the list
 	// is partial. Renewing means that it is the previous result.
 	Gathering bool `json:"gathering,omitempty"`

@@ -68,6 +68,8 @@ type Application struct {
 	EngineNames []string `json:"engine_names,omitempty"`
 	// HostProblems describes what prevents users from reaching the application, as seen by the responding node. Lists omit it.
 	HostProblems []string `json:"host_problems,omitempty"`
+	// Advice has the same problems with their actions.
+	Advice []Advice `json:"advice,omitempty"`
 	// NeedsHTTPS means that no one can open the application until it has door.https, because users must sign in. Lists omit it.
 	NeedsHTTPS bool `json:"needs_https,omitempty"`
 	// EngineChecks is set only in the response to a PUT that changes the engine URLs or their nodes.

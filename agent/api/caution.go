@@ -7,6 +7,8 @@ type Caution struct {
 	Text string `json:"text"`           // in English, or in German if Accept-Language prefers that
 	Ask  string `json:"ask,omitempty"`  // AskPerson or AskAlways if it is a question, and "" if it is only a warning
 	Next string `json:"next,omitempty"` // what to do about it, if that is more than to consent
+
+	Action Action `json:"action,omitzero"` // the step that Text or Next suggests
 }
 
 // KindWarning is the kind of a caution that needs no consent.

@@ -32,6 +32,16 @@ type Line struct {
 	Verdict Verdict `json:"verdict"`
 	Seen    string  `json:"seen"`           // what was found
 	Next    string  `json:"next,omitempty"` // what to do; "" if nothing is wrong
+	// Actions are the steps that Next suggests. It is a pointer so that lines can be compared with ==.
+	Actions *[]Action `json:"actions,omitempty"`
+}
+
+// With returns a copy of the line with the given actions. A line without advice gets none.
+func (l Line) With(actions ...Action) Line {
+	if l.Next != "" {
+		l.Actions = &actions
+	}
+	return l
 }
 
 // As returns a copy of the line with the given verdict and advice.

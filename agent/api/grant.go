@@ -40,6 +40,7 @@ type Grant struct {
 	By       string    `json:"by"`
 	At       time.Time `json:"at,omitzero"`
 	Warnings []string  `json:"warnings,omitempty"` // ways in which the grant has less effect than expected; omitted in lists
+	Actions  []Action  `json:"actions,omitempty"`  // the steps that Warnings suggest
 	NoMatch  bool      `json:"no_match,omitempty"` // the pattern misses its requests, as a warning explains; omitted in lists
 
 	Changes   []AccessChange `json:"changes,omitempty"`    // what the request has changed; only in the response to a PUT

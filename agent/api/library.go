@@ -255,7 +255,8 @@ type LibraryFolder struct {
 	Missing []string    `json:"missing"` // the first 1,000 paths whose content has not arrived yet
 	Aside   []AsideFile `json:"aside"`   // files that were moved out of the way of library files, newest first
 	Problem string      `json:"problem,omitempty"`
-	Free    int64       `json:"free"` // free disk space in bytes
+	Cause   string      `json:"cause,omitempty"` // Problem without its advice
+	Free    int64       `json:"free"`            // free disk space in bytes
 
 	// These fields apply only to Windows.
 	Open []string `json:"open,omitempty"` // files that other programs hold open, each of which delays a change

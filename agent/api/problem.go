@@ -8,10 +8,15 @@ type Problem struct {
 	Detail string `json:"detail"`
 	Code   Code   `json:"code"`
 	Next   string `json:"next,omitempty"` // what to do about it
+	// Actions are the steps that Next suggests. It is a pointer so that problems can be compared with ==.
+	Actions *[]Action `json:"actions,omitempty"`
 
 	// MaybeDone means that the request has taken effect, may have, or still may. If it is false, the codes no_quorum and busy, and
 	// every status below 500, guarantee that nothing was changed.
 	MaybeDone bool `json:"maybe_done,omitempty"`
+
+	// Cause is Detail without the line number. It is set only for a mistake in a line of a cluster file.
+	Cause string `json:"cause,omitempty"`
 
 	// Widens is set with CodeWidensAccess. It is a pointer so that problems can be compared with ==.
 	Widens *[]Widening `json:"widens,omitempty"`
@@ -20,6 +25,12 @@ type Problem struct {
 
 	Revision   uint64 `json:"-"` // X-Usher-Index
 	RetryAfter int    `json:"-"` // in seconds; 0 if the response has no Retry-After header
+}
+
+// With sets the problem's actions, and returns p.
+func (p *Problem) With(actions ...Action) *Problem {
+	p.Actions = &actions
+	return p
 }
 
 // Error returns the detail, or the title if there is none. Callers that show the error to a user should also show Next.

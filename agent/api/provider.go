@@ -96,6 +96,7 @@ type ProviderInUse struct {
 	URL      string   `json:"url"`
 	Callback string   `json:"callback,omitempty"` // the URL to register with the provider, if it has its own sign-in page
 	Warnings []string `json:"warnings,omitempty"` // about applications that stay open, or that users cannot open
+	Actions  []Action `json:"actions,omitempty"`  // the steps that Warnings suggest
 
 	// StartPage is the address of an application at which users sign in. It is absent if only the default application has a sign-in.
 	StartPage string `json:"start_page,omitempty"`

@@ -44,7 +44,8 @@ type SoleFiles struct {
 	Node    Ref    `json:"node"`
 	Outlook string `json:"outlook"` // one of the Outlook constants
 	Text    string `json:"text"`
-	Next    string `json:"next,omitempty"` // how to keep the files
+	Next    string `json:"next,omitempty"`  // how to keep the files
+	Action  Action `json:"action,omitzero"` // the step that Next suggests
 }
 
 // Advice returns the next step after a change was refused because of these files.

@@ -22,6 +22,7 @@ type Setting struct {
 	At      time.Time `json:"at,omitzero"`
 	// Warnings describes possibly unintended effects of a change. It is set only in the response to that change.
 	Warnings []string `json:"warnings,omitempty"`
+	Actions  []Action `json:"actions,omitempty"` // the steps that Warnings suggest
 }
 
 // OnlyRow marks a response that changes only when its etag does, so that If-None-Match can be used.
@@ -46,6 +47,7 @@ type Settings struct {
 	Reset    bool              `json:"reset,omitempty"`
 	// Warnings name the settings that an import has left as they are; only its response has them.
 	Warnings []string `json:"warnings,omitempty"`
+	Actions  []Action `json:"actions,omitempty"` // the steps that Warnings suggest
 }
 
 // Event reports which tables of the state have changed since an earlier revision. One event may cover several changes.

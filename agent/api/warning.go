@@ -38,6 +38,16 @@ type Action struct {
 	Page    string `json:"page,omitempty"`    // such as docs/operate/runbook.md#new-users-are-refused
 }
 
+// Advice describes a problem that a response points out, although the request has succeeded.
+type Advice struct {
+	Text    string   `json:"text"`
+	Next    string   `json:"next,omitempty"` // what to do about it, unless Text says so
+	Actions []Action `json:"actions,omitempty"`
+}
+
+// String returns the text together with what to do.
+func (a Advice) String() string { return Warning{Text: a.Text, Next: a.Next}.String() }
+
 // StrandsFilesOn reports whether the warning is about files that only the node with this name has.
 func (w Warning) StrandsFilesOn(node string) bool {
 	return (w.Code == WarnLibraryUnpublished || w.Code == WarnLibrarySetAside) &&

@@ -235,6 +235,7 @@ func (d *Door) SignInFault() string { return d.settings().providerFault() }
 type Outage struct {
 	Application string // "" is the default one
 	Reason      string // as in Refuses
+	Summary     string // Reason without the counts of engines
 	Causes      peer.Causes
 	Unreported  bool // none of the engines' nodes has reported to this agent, so Refuses does not mention the application
 }
@@ -263,7 +264,10 @@ func (d *Door) Outages() (outages []Outage, applications int) {
 		isStarting := isUnreported && slices.ContainsFunc(engines, func(c placement.Candidate) bool { return c.Status == peer.StatusAlive })
 		why := balancer.DescribeClosed(a.ofApplication(), engines, false)
 		if why != "" && !isStarting && a.Application.closed == nil {
-			outages = append(outages, Outage{Application: a.Application.Name, Reason: why, Causes: a.outageCauses(engines), Unreported: isUnreported})
+			outages = append(outages, Outage{
+				Application: a.Application.Name, Reason: why, Summary: balancer.ClosedSummary(a.ofApplication()),
+				Causes: a.outageCauses(engines), Unreported: isUnreported,
+			})
 		}
 	}
 

@@ -8,6 +8,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -73,6 +74,7 @@ type loadState struct {
 	// combine derives these fields from the others; see Status.
 	report    *Report
 	err, hint string
+	problem   error
 }
 
 // SetDriver changes the engine's driver. The built-in engine ignores it. If the settings are invalid, Status.ReportErr says why.
@@ -131,7 +133,7 @@ func (e *Engine) refreshReport(ctx context.Context, timeout time.Duration) error
 		pause = reportFailedRetry
 	case l.settings.Driver == DriverUsher:
 		pause = reportFailedRetry
-		got.err = errors.New("the engine does not offer usher's load call; set engine.driver to auto, process or metrics")
+		got.err = hint.With(errors.New("the engine does not offer usher's load call"), "set engine.driver to auto, process or metrics")
 	default:
 		pause = reportNotOfferedRetry
 	}
@@ -162,10 +164,11 @@ func (l *loadState) needsSamples() bool {
 	return d == DriverProcess || d == DriverQlikView || d == DriverAuto && l.called.report.Permille() < 0
 }
 
-// combine sets l.report, l.err and l.hint from the driver's last result and the last measurement of the engine's processes. named says
+// combine sets the derived fields of l from the driver's last result and the last measurement of the engine's processes. named says
 // that the node's configuration names the engine's process, which makes a failed measurement an error.
 func (l *loadState) combine(named bool) {
-	l.report, l.err, l.hint = l.called.report, "", ""
+	l.report, l.problem = l.called.report, l.called.err
+	l.err, l.hint = "", ""
 	if l.called.err != nil {
 		l.err = l.called.err.Error()
 	}
@@ -179,9 +182,9 @@ func (l *loadState) combine(named bool) {
 		l.report = s.report
 	case s.err == nil: // There is no sample yet.
 	case l.settings.Driver == DriverProcess || named: // The operator has asked for this measurement, so its failure is an error.
-		l.err = s.err.Error()
+		l.err, l.problem = s.err.Error(), s.err
 	case !errors.Is(s.err, errNotLocal):
-		l.hint = s.err.Error()
+		l.hint, l.problem = s.err.Error(), cmp.Or(l.problem, s.err)
 	}
 }
 

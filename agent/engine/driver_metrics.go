@@ -15,6 +15,8 @@ import (
 
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+
+	"github.com/ushercluster/usher/agent/base/hint"
 )
 
 const maxMetricsPage = 4 << 20
@@ -36,8 +38,8 @@ func newMetricsDriver(e *Engine, s DriverSettings) *metricsDriver {
 	d := &metricsDriver{usherDriver: usherDriver{e}, path: cmp.Or(s.MetricsPath, "/metrics")}
 	var badLoad, badDocuments error
 	if d.metric, badLoad = ParseLoadMetric(s.LoadMetric); s.LoadMetric == "" {
-		badLoad = errors.New("engine.driver is metrics, but engine.load_metric is empty; set it to a value such as " +
-			"requests_in_flight / 200")
+		badLoad = hint.With(errors.New("engine.driver is metrics, but engine.load_metric is empty"),
+			"set it to a value such as requests_in_flight / 200")
 	}
 	if s.DocumentsMetric != "" {
 		d.documents, badDocuments = ParseDocumentsMetric(s.DocumentsMetric)
@@ -58,10 +60,11 @@ func (d *metricsDriver) Load(ctx context.Context) (*Report, error) {
 	case err != nil:
 		return nil, fmt.Errorf("GET %s: %w", d.path, contextCause(ctx, err))
 	case res.status != http.StatusOK:
-		return nil, fmt.Errorf("GET %s returned status %d; set engine.metrics_path to a page that needs no sign-in and no redirect",
-			d.path, res.status)
+		return nil, hint.With(fmt.Errorf("GET %s returned status %d", d.path, res.status),
+			"set engine.metrics_path to a page that needs no sign-in and no redirect")
 	case res.truncated:
-		return nil, fmt.Errorf("the page %s is larger than %d MiB; set engine.metrics_path to a smaller one", d.path, maxMetricsPage>>20)
+		return nil, hint.With(fmt.Errorf("the page %s is larger than %d MiB", d.path, maxMetricsPage>>20),
+			"set engine.metrics_path to a smaller one")
 	}
 	return d.report(strings.TrimPrefix(string(res.body), "\uFEFF"), d.engine.now())
 }
@@ -73,7 +76,7 @@ func (d *metricsDriver) report(page string, now time.Time) (*Report, error) {
 		err = fmt.Errorf("no series of %s matches", d.metric.name)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("page %s: %w; check engine.load_metric and engine.metrics_path", d.path, err)
+		return nil, hint.With(fmt.Errorf("page %s: %w", d.path, err), "check engine.load_metric and engine.metrics_path")
 	}
 	r := &Report{Version: 1, Driver: DriverMetrics}
 	if value, ok := d.value(samples, kind == kindCounter, now); ok {
@@ -81,7 +84,7 @@ func (d *metricsDriver) report(page string, now time.Time) (*Report, error) {
 	}
 	if d.documents.name != "" {
 		if r.Documents, err = d.documents.list(page); err != nil {
-			err = fmt.Errorf("page %s: %w; check engine.documents_metric", d.path, err)
+			err = hint.With(fmt.Errorf("page %s: %w", d.path, err), "check engine.documents_metric")
 		}
 	}
 	return r, err

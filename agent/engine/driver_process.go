@@ -3,13 +3,13 @@ package engine
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"strings"
 	"time"
 	"unicode"
 
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/engine/process"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -19,7 +19,7 @@ const (
 	sampleTimeout = 10 * time.Second // long enough for a search through all processes
 )
 
-var errNotLocal = errors.New("the engine does not run on this machine; set engine.driver to auto or metrics")
+var errNotLocal = hint.With(errors.New("the engine does not run on this machine"), "set engine.driver to auto or metrics")
 
 // processDriver measures the CPU time of the engine's processes. It reloads through the engine API.
 type processDriver struct {
@@ -50,8 +50,8 @@ func (d *processDriver) Load(ctx context.Context) (*Report, error) {
 	share, err := d.meter.Sample(ctx, now, addr, cores)
 	if err != nil {
 		d.load = average{}
-		return nil, fmt.Errorf("%w; name the engine's systemd unit or process in engine.processes in this node's configuration, "+
-			"such as %s=app.service", err, e.cfg.Name)
+		return nil, hint.With(err, "name the engine's systemd unit or process in engine.processes in this node's configuration, "+
+			"such as "+e.cfg.Name+"=app.service")
 	}
 	return &Report{Version: 1, Driver: DriverProcess, LoadPermille: d.load.add(now, share)}, nil
 }

@@ -79,11 +79,12 @@ type Status struct {
 	LostAt time.Time // when sessions bound to it should move; zero unless it is dead
 	Err    string    // why it is not healthy, or the last failure below the threshold
 
-	Report    *Report // the engine's last load report; nil when it offers none
-	ReportErr string  // why a driver that is configured, or that the engine seems to support, has failed; advice follows a semicolon
-	LoadHint  string  // why DriverAuto cannot measure a local engine, and what to do; this is not an error
-	Listing   Listing
-	NoReload  bool // see ProductDriver.CanReload
+	Report      *Report // the engine's last load report; nil when it offers none
+	ReportErr   string  // why a driver that is configured, or that the engine seems to support, has failed
+	LoadHint    string  // why DriverAuto cannot measure a local engine, and what to do; this is not an error
+	LoadProblem error   // the error behind ReportErr, or else behind LoadHint; see hint.Split
+	Listing     Listing
+	NoReload    bool // see ProductDriver.CanReload
 
 	CertificateEnds time.Time // the expiry of the last certificate that it presented, if that is soon or has passed
 
@@ -203,7 +204,7 @@ func (e *Engine) Status() Status {
 func (e *Engine) status() Status {
 	s := Status{
 		Health: e.state.health, Since: e.state.since, Err: e.state.err,
-		Report: e.load.report, ReportErr: e.load.err, LoadHint: e.load.hint, ProbeDuration: e.probeDuration,
+		Report: e.load.report, ReportErr: e.load.err, LoadHint: e.load.hint, LoadProblem: e.load.problem, ProbeDuration: e.probeDuration,
 		Blocked: e.state.busy, ProbePermille: permille(e.probeShare), Listing: e.load.listing, CertificateEnds: e.certificateEnds,
 	}
 	if d := e.products[e.load.settings.Driver]; d != nil {

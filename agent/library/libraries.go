@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
@@ -333,7 +334,8 @@ type Status struct {
 	Refused []Refused // files in the folder that the library rejects
 	Gone    int       // number of deleted files that await Confirm
 	Problem string
-	Free    int64 // available disk space in bytes
+	Cause   string // Problem without its advice
+	Free    int64  // available disk space in bytes
 }
 
 const maxMissing = 1_000 // limit for the lists in Status
@@ -353,7 +355,11 @@ func (l *Libraries) Status(library uint64) (Status, error) {
 	if r == nil {
 		return Status{}, ErrNotHere
 	}
-	out := Status{Folder: r.dir, Problem: r.problem()}
+
+	r.mu.Lock()
+	out := Status{Folder: r.dir, Problem: r.problemText, Cause: r.problemCause}
+	r.mu.Unlock()
+
 	for _, file := range r.wanted() {
 		if len(out.Missing) < maxMissing {
 			out.Missing = append(out.Missing, file.Path)
@@ -361,6 +367,7 @@ func (l *Libraries) Status(library uint64) (Status, error) {
 	}
 	if err := r.watchProblem(); err != nil && out.Problem == "" {
 		out.Problem = err.Error()
+		out.Cause, _, _ = hint.Split(err)
 	}
 	if runtime.GOOS == "windows" {
 		out.Long = longPaths(l.cfg.Node.View(), library, r.dir)

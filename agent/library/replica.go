@@ -63,6 +63,7 @@ type replica struct {
 // guardedState is the part of a replica that replica.mu guards.
 type guardedState struct {
 	problemText    string                   // why the folder is not kept up to date
+	problemCause   string                   // problemText without its advice
 	applied        uint64                   // revision up to which all versions are installed, except those in missing
 	appliedChanged chan struct{}            // closed and replaced when the field applied changes, which wakes waitFor
 	uploads        map[content.ID]time.Time // content that must not be swept, and since when: see protect
@@ -194,13 +195,14 @@ func (r *replica) problem() string {
 }
 
 func (r *replica) setProblem(err error) {
-	why := ""
+	why, cause := "", ""
 	if err != nil {
 		why = err.Error()
+		cause, _, _ = hint.Split(err)
 	}
 	r.mu.Lock()
 	was := r.problemText
-	r.problemText = why
+	r.problemText, r.problemCause = why, cause
 	r.mu.Unlock()
 	notices := r.libs.cfg.Node.Notices
 	switch {
@@ -252,7 +254,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	})
 	switch {
 	case errors.Is(err, folder.ErrNotMounted), errors.Is(err, folder.ErrNotEmpty), errors.Is(err, folder.ErrOther):
-		return nil, fmt.Errorf("%w; to use the folder anyway, run usher library confirm %s", err, r.name)
+		return nil, hint.With(err, "to use the folder anyway, run usher library confirm "+r.name)
 	case err != nil:
 		return nil, hint.ReadOnly(err, r.dir)
 	}

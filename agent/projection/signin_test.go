@@ -2,6 +2,7 @@ package projection
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -83,7 +84,7 @@ func TestApplicationHostsNeedAUsableSignInURL(t *testing.T) {
 			if said := strings.Join(p.Notices.List(p.Now()), "\n"); !strings.Contains(said, c.notice) || c.notice == "" && said != "" {
 				t.Errorf("the notices are %q, want %q", said, c.notice)
 			}
-			if said := strings.Join(p.HostProblems(v, wiki), "\n"); !strings.Contains(said, c.problems) || c.problems == "" && said != "" {
+			if said := fmt.Sprint(p.HostProblems(v, wiki)); !strings.Contains(said, c.problems) || c.problems == "" && said != "[]" {
 				t.Errorf("HostProblems = %q, want %q", said, c.problems)
 			}
 		})
@@ -107,7 +108,7 @@ func TestSignInHostServesOtherApplicationsAndConsoles(t *testing.T) {
 		t.Errorf("allSettings has SignIn %+v and Gate %+v, want only a gate, with normalized consoles and hosts", set.SignIn, g)
 	}
 	p.certificate = func(host string) bool { return host != "reports.example" }
-	if got := p.HostProblems(v, nil); len(got) != 1 || !strings.Contains(got[0], "reports.example") {
+	if got := p.HostProblems(v, nil); len(got) != 1 || !strings.Contains(got[0].Text, "reports.example") {
 		t.Errorf("HostProblems = %q, want one about reports.example", got)
 	}
 	for key, values := range map[string]map[string]bool{

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -86,8 +87,8 @@ func lowerAll(list []string) []string {
 
 // HostProblems describes problems that keep users from reaching an application's hosts, such as missing HTTPS or a missing
 // certificate on this node. If only is nil, it checks all applications.
-func (p *Projection) HostProblems(v fsm.View, only *fsm.Application) []string {
-	var out []string
+func (p *Projection) HostProblems(v fsm.View, only *fsm.Application) []api.Advice {
+	var out []api.Advice
 	if only == nil {
 		out = p.hostProblems(v, nil)
 	}
@@ -100,8 +101,8 @@ func (p *Projection) HostProblems(v fsm.View, only *fsm.Application) []string {
 }
 
 // hostProblems implements HostProblems for one application. v must be the application's view.
-func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
-	var out []string
+func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []api.Advice {
+	var out []api.Advice
 	s := signInOf(v, a)
 	hosts := s.Hosts
 	if a != nil {
@@ -116,46 +117,52 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 			if strings.HasPrefix(s.URL, "https:") {
 				why = "that host name refers to each user's own machine"
 			}
-			out = append(out, fmt.Sprintf("users cannot sign in at %s: %s is %s, and %s", host, signInURL, s.URL, why))
+			out = append(out, api.Advice{Text: fmt.Sprintf("users cannot sign in at %s: %s is %s, and %s", host, signInURL, s.URL, why)})
 		case p.certificate != nil && !p.certificate(host):
-			out = append(out, fmt.Sprintf("browsers will refuse %s: this node's door has no certificate for it "+
-				"(--door-cert, or usher cluster certificate add)", host))
+			out = append(out, lacksCertificate(fmt.Sprintf("browsers will refuse %s: this node's door has no certificate for it "+
+				"(--door-cert, or usher cluster certificate add)", host)))
 		case p.certificate == nil && v.HTTPS(a) && !p.shared(host):
-			out = append(out, fmt.Sprintf("browsers will refuse %s: the cluster has no certificate for it and orders none; add one with "+
-				"usher cluster certificate add, or use a public host name and set %s or %s", host, fsm.ACMEAcceptTerms, fsm.ACMEDirectory))
+			out = append(out, lacksCertificate(fmt.Sprintf("browsers will refuse %s: the cluster has no certificate for it and orders none; "+
+				"add one with usher cluster certificate add, or use a public host name and set %s or %s",
+				host, fsm.ACMEAcceptTerms, fsm.ACMEDirectory)))
 		}
 	}
 	out = append(out, p.anyHostProblems(v, a)...)
 	if p.certificate == nil && v.HTTPSPending(a) {
-		out = append(out, "users stay on plain HTTP until each host has a certificate")
+		out = append(out, api.Advice{Text: "users stay on plain HTTP until each host has a certificate"})
 	}
 	if signsIn(v) && s.Frames != nil && strings.HasPrefix(s.URL, "http:") {
-		out = append(out,
-			fmt.Sprintf("users cannot sign in inside a frame (%s): %s is %s, but browsers keep cookies in frames only over https",
-				signInFrames, signInURL, s.URL))
+		out = append(out, api.Advice{Text: fmt.Sprintf("users cannot sign in inside a frame (%s): %s is %s, "+
+			"but browsers keep cookies in frames only over https", signInFrames, signInURL, s.URL)})
 	}
 	if p.certificate == nil && SignInLacksHTTPS(v, a) {
-		out = append(out, "users cannot sign in: this node's door does not serve https for them (usher application set NAME --https, or "+
-			"--door-cert), and door.trusted_networks lists no proxy that could serve it instead")
+		out = append(out, api.Advice{Text: "users cannot sign in: this node's door does not serve https for them " +
+			"(usher application set NAME --https, or --door-cert), and door.trusted_networks lists no proxy that could serve it instead"})
 	}
 	return out
 }
 
 // anyHostProblems is the part of hostProblems about the host *.
-func (p *Projection) anyHostProblems(v fsm.View, a *fsm.Application) (out []string) {
+func (p *Projection) anyHostProblems(v fsm.View, a *fsm.Application) (out []api.Advice) {
 	if !a.HasAnyHost() {
 		return nil
 	}
 
 	host := signInOf(v, a).Host()
 	if signsIn(v) && host != "" && !ServesHost(v, a, host) {
-		out = append(out, fmt.Sprintf("users who sign in from the host * continue at %s, which is not this application's: give it its own %s",
-			host, signInURL))
+		out = append(out, api.Advice{Text: fmt.Sprintf("users who sign in from the host * continue at %s, which is not this application's: "+
+			"give it its own %s", host, signInURL)})
 	}
 	if v.HTTPS(a) && p.certificate == nil && len(v.Certificates()) == 0 {
-		out = append(out, "browsers will refuse the host *, for which usher orders no certificate: add one with usher cluster certificate add")
+		out = append(out, lacksCertificate("browsers will refuse the host *, for which usher orders no certificate: "+
+			"add one with usher cluster certificate add"))
 	}
 	return out
+}
+
+// lacksCertificate returns a text that suggests adding a certificate, together with that action.
+func lacksCertificate(text string) api.Advice {
+	return api.Advice{Text: text, Actions: []api.Action{{Command: "cluster certificate", Name: "add"}}}
 }
 
 // signInNotice returns why users cannot sign in at some or all hosts. It returns "" if sign-in works or is not used.

@@ -29,7 +29,7 @@ type Deps struct {
 	NewProviderKey   func() ([]byte, error)
 	ProviderMetadata func(ctx context.Context, name string) (api.ProviderMetadata, error)
 	HashPassword     func(ctx context.Context, password string) (string, error)
-	HostProblems     func(fsm.View, *fsm.Application) []string
+	HostProblems     func(fsm.View, *fsm.Application) []api.Advice
 	Accesses         func(record.Query) (record.Found, error)
 	LockedFor        func(ctx context.Context, provider, subject string) time.Duration
 	Locks            func(ctx context.Context, provider string, subjects []string) []time.Duration

@@ -101,14 +101,19 @@ func (s *site) strippedFrom(path string) (prefix string) {
 }
 
 // otherGrantWarnings describes how the application's other grants keep a grant from reserving or opening what it names.
-func (s *site) otherGrantWarnings(g *fsm.Grant) (out []string) {
+func (s *site) otherGrantWarnings(g *fsm.Grant, subject string) (out []string) {
 	p := grant.PlaceOf(g).In(s.Names)
 	visits := slices.DeleteFunc(s.visits(s.spots(p)), func(at visit) bool { return !p.Contains(&at.Access) })
 	if s.Grants() == nil || len(visits) == 0 {
 		return nil
 	}
-	return slices.DeleteFunc([]string{s.reservesNothing(g, p, visits), s.lacksDocument(g, p, visits[0])},
-		func(text string) bool { return text == "" })
+
+	for _, text := range []string{s.reservesNothing(g, p, visits), s.lacksDocument(g, p, visits[0])} {
+		if text != "" {
+			out = append(out, subject+text)
+		}
+	}
+	return out
 }
 
 // openFolder explains that a path which ends in a slash leaves the pages below it to other users. It returns "" if it does not.
@@ -162,8 +167,8 @@ func (s *site) reservesNothing(g *fsm.Grant, p grant.Pattern, visits []visit) st
 		if spots := s.spots(p); g.Path == "" && len(spots) == 2 && spots[1].Path != "/*" { // The document has a folder of its own.
 			next = "grant the path " + spots[1].Path + " to the same users, or " + next
 		}
-		return fmt.Sprintf("grant %s does not reserve %s, because grant %s admits %s there too; to reserve it, %s",
-			g.Name, g.Document+g.Path, wider.Name, excerpt.List(others, 10, ", "), next)
+		return fmt.Sprintf("does not reserve %s, because grant %s admits %s there too; to reserve it, %s",
+			g.Document+g.Path, wider.Name, excerpt.List(others, 10, ", "), next)
 	}
 	return ""
 }
@@ -190,7 +195,7 @@ func (s *site) lacksDocument(g *fsm.Grant, p grant.Pattern, first visit) string 
 	}
 
 	document := string(first.Access.Documents[0])
-	text := fmt.Sprintf("grant %s alone does not open %s to %s, because ", g.Name, g.Path, excerpt.List(refused, 10, ", "))
+	text := fmt.Sprintf("alone does not open %s to %s, because ", g.Path, excerpt.List(refused, 10, ", "))
 	if strings.Contains(document, projection.Filler) {
 		return text + "users also need a grant for the document that an address names"
 	}

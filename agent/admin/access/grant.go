@@ -78,7 +78,7 @@ func grantIn(v fsm.View, name string) (api.Grant, error) {
 	}
 	out := grantOf(row)
 	s := siteOf(v, row.Application, v)
-	out.Warnings = grantWarnings(v, s, row)
+	out.Warnings, out.Actions = grantWarnings(v, s, row)
 	out.NoMatch = s != nil && s.mismatch(row) != ""
 	return out, nil
 }

@@ -266,7 +266,8 @@ func (h *handlers) tryProvider(c *rest.Call, v fsm.View, p api.Provider, in api.
 	}
 
 	var failure error
-	out := api.ProviderTest{Callback: p.Callback, HostProblems: h.HostProblems(v, nil)}
+	out := api.ProviderTest{Callback: p.Callback}
+	out.HostProblems, _ = rest.Flatten(h.HostProblems(v, nil))
 	if p.Kind == fsm.ProviderOIDC {
 		out.Callback, failure = h.TryProvider(c.Ctx, v, p.Name)
 	} else {

@@ -72,13 +72,16 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 
 	test, err := h.tryProvider(c, after, providerOf(after, after.Provider(out.Name)), api.ProviderTestUser{})
 	if err != nil || !test.isUsable {
-		return out, cmp.Or(err, refuseUse("provider "+out.Name+" fails its test: "+test.Problem, "check usher provider show "+out.Name))
+		return out, cmp.Or[error](err, refuseUse("provider "+out.Name+" fails its test: "+test.Problem, "check usher provider show "+out.Name))
 	}
 	if hasOwnPage(after.Provider(out.Name).Kind) {
 		out.Callback = test.Callback
 	}
 	out.StartPage = projection.StartPage(after)
-	out.Warnings = slices.Concat(test.HostProblems, LocalUserWarnings(v, after), signInWarnings(after))
+	_, hostActions := rest.Flatten(h.HostProblems(after, nil))
+	warnings, actions := signInWarnings(after)
+	out.Warnings = slices.Concat(test.HostProblems, LocalUserWarnings(v, after), warnings)
+	out.Actions = slices.Concat(hostActions, actions)
 	if !test.OK {
 		out.Warnings = append(out.Warnings, test.Problem)
 	}
@@ -90,14 +93,15 @@ func (h *handlers) useProvider(c *rest.Call, in api.ProviderUse) (out api.Provid
 	return out, err
 }
 
-func refuseUse(why, next string) error {
+func refuseUse(why, next string) *api.Problem {
 	return rest.NewProblem(http.StatusConflict, api.CodeConflict, "nothing was changed, because "+why, next)
 }
 
 // checkSignIn returns an error if, in the state v, no one could sign in at all or at one of the applications.
 func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 	if v.Provider(provider).Kind == fsm.ProviderLocal && len(v.Users()) == 0 {
-		return refuseUse("there is no local user who could sign in", "add the first one with usher user add NAME")
+		return refuseUse("there is no local user who could sign in", "add the first one with usher user add NAME").
+			With(api.Action{Command: "user add"})
 	}
 	for _, a := range v.Applications() {
 		if !doorTLS && v.HTTPSPending(a) && fsm.UserSource.In(v.For(a)) == fsm.SourceSignIn {
@@ -105,7 +109,8 @@ func checkSignIn(v fsm.View, provider string, doorTLS bool) error {
 		}
 		if !doorTLS && projection.SignInLacksHTTPS(v, a) || len(projection.UnreachedHosts(v, a)) > 0 {
 			return refuseUse("no one could sign in to application "+a.Name+", which has no HTTPS address that fits sign_in.url",
-				fmt.Sprintf("run usher application set %s --https, or leave it open with --setting user.source=none", a.Name))
+				fmt.Sprintf("run usher application set %s --https, or leave it open with --setting user.source=none", a.Name)).
+				With(api.Action{Command: "application set", Name: a.Name})
 		}
 	}
 	if !doorTLS && projection.SignInLacksHTTPS(v, nil) {
@@ -158,7 +163,7 @@ func LocalUserWarnings(before, after fsm.View) []string {
 }
 
 // signInWarnings names the applications that sign-in does not protect, or that signed-in users cannot open.
-func signInWarnings(v fsm.View) (out []string) {
+func signInWarnings(v fsm.View) (out []string, actions []api.Action) {
 	all, owners := v.Applications(), v.Owners()
 	if slices.ContainsFunc(grant.Engines(v), func(engine string) bool { return fsm.OwnerOf(owners, engine) == nil }) {
 		all = append(all, nil)
@@ -180,11 +185,13 @@ func signInWarnings(v fsm.View) (out []string) {
 				"application or the console; if users need them, add an application for them, or list a host in sign_in.hosts")
 		case nobody != "":
 			out = append(out, nobody+"; "+GrantAdvice(v, a))
+			actions = append(actions, GrantActions(v, a)...)
 		case grant.PublicOnly(v, a) != "":
 			out = append(out, grant.PublicOnly(v, a)+"; "+publicOnlyAdvice(v, a))
+			actions = append(actions, api.Action{Command: "grant add", Name: name})
 		case v.Access(a) == fsm.AccessGranted:
 			out = append(out, fmt.Sprintf("signing in is not enough for application %s: a user needs a grant (usher grant list)", name))
 		}
 	}
-	return out
+	return out, actions
 }

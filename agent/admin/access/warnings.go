@@ -19,8 +19,7 @@ import (
 )
 
 // grantWarnings describes the ways in which a grant has another effect than an operator might expect. s may be nil.
-func grantWarnings(v fsm.View, s *site, g *fsm.Grant) []string {
-	var out []string
+func grantWarnings(v fsm.View, s *site, g *fsm.Grant) (out []string, actions []api.Action) {
 	a := v.Application(g.Application)
 	if why := withoutEffect(v, s, g, grant.DefaultUnused(v)); why != "" {
 		out = append(out, why)
@@ -40,6 +39,7 @@ func grantWarnings(v fsm.View, s *site, g *fsm.Grant) []string {
 	}
 	if why := grant.PublicOnly(v, a); why != "" {
 		out = append(out, why+"; "+publicOnlyAdvice(v, a))
+		actions = []api.Action{{Command: "grant add", Name: fsm.ApplicationName(a)}}
 	}
 
 	for _, o := range grant.Overreaches(v) {
@@ -48,17 +48,18 @@ func grantWarnings(v fsm.View, s *site, g *fsm.Grant) []string {
 		}
 	}
 	if s != nil {
-		out = append(out, s.advice(g)...)
+		out = append(out, s.advice(g, "grant "+g.Name+" ")...)
 	}
-	return out
+	return out, actions
 }
 
-// advice points out the names in a grant that match nothing, and the other grants that limit its effect.
-func (s *site) advice(g *fsm.Grant) []string {
+// advice points out the names in a grant that match nothing, and the other grants that limit its effect. subject begins the
+// sentences about the grant itself, and is empty if the caller names the grant.
+func (s *site) advice(g *fsm.Grant, subject string) []string {
 	if why, _ := grant.ListAdvice(grant.PlaceOf(g)); why != "" || s.wrongPattern(g) != "" { // Advice about its pattern would distract from that.
 		return unmatchedNames(s.v, g)
 	}
-	return slices.Concat(s.unmatchedPattern(g), unmatchedNames(s.v, g), s.otherGrantWarnings(g))
+	return slices.Concat(s.unmatchedPattern(g), unmatchedNames(s.v, g), s.otherGrantWarnings(g, subject))
 }
 
 // GrantWarnings describes the grants of an application that a change of the first state, which must be a stored one, has made useless,
@@ -83,8 +84,8 @@ func GrantWarnings(before, after fsm.View, application string) (out []string) {
 		if why := withoutEffect(after, next, g, defaultUnused); why != "" && !slices.Contains(out, why) {
 			out = append(out, why)
 		}
-		for _, why := range next.advice(g) {
-			out = append(out, "grant "+g.Name+": "+strings.TrimPrefix(why, "grant "+g.Name+" "))
+		for _, why := range next.advice(g, "") {
+			out = append(out, "grant "+g.Name+": "+why)
 		}
 	}
 	return out
@@ -204,8 +205,8 @@ func hasGrantees(g *fsm.Grant) bool { return len(g.To) > 0 }
 
 const signInPage = "docs/serve/sign-in.md"
 
-// grantActions returns the steps of GrantAdvice.
-func grantActions(v fsm.View, a *fsm.Application) []api.Action {
+// GrantActions returns the steps of GrantAdvice.
+func GrantActions(v fsm.View, a *fsm.Application) []api.Action {
 	name := fsm.ApplicationName(a)
 	switch {
 	case slices.ContainsFunc(v.GrantsOf(name), hasGrantees):
@@ -225,7 +226,7 @@ func Warnings(s overview.State) []api.Warning {
 	for _, l := range grant.Lockouts(s.View) {
 		name := fsm.ApplicationName(l.Application)
 		code, next := api.WarnNobodyGranted, GrantAdvice(s.View, l.Application)
-		actions := grantActions(s.View, l.Application)
+		actions := GrantActions(s.View, l.Application)
 		if l.NoEngine {
 			actions = []api.Action{{Command: "application set", Name: name}}
 			code, next = api.WarnNoEngine, "usher engine list shows the engines' names; correct the pattern with usher application set "+

@@ -31,7 +31,7 @@ type Deps struct {
 	Overview            *overview.Service
 	ValidateApplication func(*fsm.Application) error
 	TryEngines          func(context.Context, rpc.EngineTrial) rpc.EngineTrialResult
-	HostProblems        func(fsm.View, *fsm.Application) []string
+	HostProblems        func(fsm.View, *fsm.Application) []api.Advice
 	TLSPort             int
 }
 
@@ -134,19 +134,27 @@ func (d Deps) showApplication(c *rest.Call, v fsm.View) (api.Application, error)
 // application returns an application together with the problems that prevent users from reaching it.
 func (d Deps) application(c *rest.Call, v fsm.View, name string) (api.Application, error) {
 	a, err := Find(v, name)
-	if err == nil {
-		row := v.Application(name)
-		a.HostProblems = slices.Concat(d.HostProblems(v, row), d.portProblems(c, v, row), variableProblems(row), duplicateProblems(v, row))
-		if w := tiedWarning(v, row); w != nil {
-			a.HostProblems = append(a.HostProblems, w.String())
-		}
-		a.NeedsHTTPS = safeguard.NeedsHTTPS(v, v, row, d.TLSPort)
-		if why := grant.NobodyGranted(v, row); why != "" {
-			a.HostProblems = append(a.HostProblems, why+"; "+access.GrantAdvice(v, row))
-		}
-		a.HostProblems = append(a.HostProblems, access.UselessGrants(v, name)...)
+	if err != nil {
+		return a, err
 	}
-	return a, err
+
+	row := v.Application(name)
+	a.NeedsHTTPS = safeguard.NeedsHTTPS(v, v, row, d.TLSPort)
+	a.Advice = d.HostProblems(v, row)
+	for _, text := range slices.Concat(d.portProblems(c, v, row), variableProblems(row), duplicateProblems(v, row)) {
+		a.Advice = append(a.Advice, api.Advice{Text: text})
+	}
+	if w := tiedWarning(v, row); w != nil {
+		a.Advice = append(a.Advice, api.Advice{Text: w.Text, Next: w.Next, Actions: w.Actions})
+	}
+	if why := grant.NobodyGranted(v, row); why != "" {
+		a.Advice = append(a.Advice, api.Advice{Text: why, Next: access.GrantAdvice(v, row), Actions: access.GrantActions(v, row)})
+	}
+	for _, text := range access.UselessGrants(v, name) {
+		a.Advice = append(a.Advice, api.Advice{Text: text})
+	}
+	a.HostProblems, _ = rest.Flatten(a.Advice)
+	return a, nil
 }
 
 // proxyVariable matches a variable of nginx, or a sample fetch of HAProxy.
@@ -263,7 +271,9 @@ func (d Deps) putApplication(c *rest.Call, in api.ApplicationSpec) (api.Applicat
 	out, err := d.application(c, c.View, name)
 	out.EngineChecks = c.EngineChecks()
 	if why := access.ClosedEngines(d.Overview.State(c.View)); why != "" {
-		out.HostProblems = append(out.HostProblems, why+"; "+access.ClosedAdvice)
+		reopen := api.Action{Command: "setting unset", Name: fsm.SettingClosed}
+		out.Advice = append(out.Advice, api.Advice{Text: why, Next: access.ClosedAdvice, Actions: []api.Action{reopen}})
+		out.HostProblems, _ = rest.Flatten(out.Advice)
 	}
 	return out, err
 }

@@ -310,7 +310,7 @@ func requestedApp(c *rest.Call, v fsm.View) (api.App, error) {
 	}
 	p := rest.NotFound("there is no app %q", excerpt.Of(name, 64))
 	p.Next = "run usher app list to see the names; for a server that you added with usher application add, use usher application show"
-	return api.App{}, p
+	return api.App{}, p.With(api.Action{Command: "application add"})
 }
 
 func (h *Service) showApp(c *rest.Call, v fsm.View) (api.App, error) {

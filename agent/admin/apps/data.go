@@ -260,7 +260,8 @@ func (h *Service) prepareData(c *rest.Call, app string, code []fsm.FileChange) (
 			err = c.Peers().Call(ctx, c.Backend().Raft().Leader, http.MethodPost, appDataPath, appDataRequest{name}, new(api.Nothing))
 		case !library.HasOneWriter(v, l.ID(), app):
 			return rest.Invalid(fmt.Sprintf("app %s has data: true, but its files in library %s would not have one writer", app, name),
-				"an administrator runs usher library set "+name+" --mode folder --one-writer '*'")
+				"an administrator runs usher library set "+name+" --mode folder --one-writer '*'").
+				With(api.Action{Command: "library set", Name: name})
 		case isPresent(v.File(l.ID(), folder.DirEntryOf(app))):
 			return nil
 		default:

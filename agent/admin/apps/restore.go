@@ -60,7 +60,8 @@ func (h *Service) rollBackApp(c *rest.Call, f appFolder) (publication, error) {
 	if now.library == nil || !library.HasOneWriter(f.view, now.library.ID(), f.name) {
 		return nil, rest.NewProblem(http.StatusConflict, api.CodeConflict,
 			"app "+f.name+" cannot be stopped for a restore, because its data does not have one writer",
-			"an administrator runs usher library set "+api.AppDataLibrary+" --mode folder --one-writer '*'")
+			"an administrator runs usher library set "+api.AppDataLibrary+" --mode folder --one-writer '*'").
+			With(api.Action{Command: "library set", Name: api.AppDataLibrary})
 	}
 	data, err := now.filesAt(d.Data)
 	if err == nil {

@@ -56,7 +56,7 @@ func (h *handlers) addCertificate(c *rest.Call, in api.CertificateFiles) (none a
 		if i := slices.IndexFunc(old.Leaf.Hosts, func(host string) bool { return !certs.Matches(leaf.Hosts, host) }); i >= 0 {
 			return none, rest.NewProblem(http.StatusConflict, api.CodeConflict,
 				fmt.Sprintf("the new certificate would replace %s, but does not cover its host %s", old.Name, old.Leaf.Hosts[i]),
-				"to replace it anyway, use usher cluster certificate add --force")
+				"to replace it anyway, use usher cluster certificate add --force").With(api.Action{Command: "cluster certificate", Name: "add"})
 		}
 	}
 	former, _ := h.Open(fsm.CertificateSecret(cmd.Name)) // Usually there is none.

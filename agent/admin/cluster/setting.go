@@ -131,28 +131,29 @@ func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, e
 		return api.Setting{}, err
 	}
 	out := settingOf(c.View, spec)
-	out.Warnings = settingWarnings(c, before, spec.Key)
+	out.Warnings, out.Actions = settingWarnings(c, before, spec.Key)
 	if why := grant.NobodyGranted(c.View, nil); why != "" && spec.Key == access.SettingAccess && !grant.DefaultUnused(c.View) {
 		out.Warnings = append(out.Warnings, why+"; "+access.GrantAdvice(c.View, nil))
+		out.Actions = append(out.Actions, access.GrantActions(c.View, nil)...)
 	}
 	return out, nil
 }
 
 // settingWarnings describes the effects of a change to some settings that an operator may not expect.
-func settingWarnings(c *rest.Call, before fsm.View, keys ...string) []string {
+func settingWarnings(c *rest.Call, before fsm.View, keys ...string) ([]string, []api.Action) {
 	after := c.View
-	out := unreachedWarnings(after, keys...)
+	out, actions := unreachedWarnings(after, keys...)
 	if len(grant.DroppedRoles(before, after)) > 0 {
 		out = append(out, access.LossWarnings(c.Locale(), before, after)...)
 	}
 	if fsm.SignInProvider.In(before) != fsm.SignInProvider.In(after) {
 		out = append(out, access.LocalUserWarnings(before, after)...)
 	}
-	return out
+	return out, actions
 }
 
 // unreachedWarnings names the applications in which the cluster's values of some settings do not apply.
-func unreachedWarnings(v fsm.View, keys ...string) (out []string) {
+func unreachedWarnings(v fsm.View, keys ...string) (out []string, actions []api.Action) {
 	for _, key := range keys {
 		names := projection.Unreached(v, key)
 		if len(names) == 0 {
@@ -165,10 +166,11 @@ func unreachedWarnings(v fsm.View, keys ...string) (out []string) {
 		endsGrants := key == access.SettingAccess && v.Access(v.Application(names[0])) == fsm.AccessGranted
 		if fsm.IsApplicationSetting(key) && !endsGrants {
 			text += "; to change one, run usher application set " + names[0] + " --setting " + key + "=" + plainValue(fsm.TextKey(key).In(v))
+			actions = append(actions, api.Action{Command: "application set --setting", Name: names[0]})
 		}
 		out = append(out, text)
 	}
-	return out
+	return out, actions
 }
 
 // plainValue returns a value for a printed command, or a placeholder if some shell would need quotes.
@@ -211,7 +213,7 @@ func (h *handlers) unsetSetting(c *rest.Call, _ api.Nothing) (api.Setting, error
 		return api.Setting{}, err
 	}
 	out := settingOf(c.View, spec)
-	out.Warnings = settingWarnings(c, before, spec.Key)
+	out.Warnings, out.Actions = settingWarnings(c, before, spec.Key)
 	return out, nil
 }
 
@@ -241,7 +243,9 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 	if len(in.Settings) == 0 && !in.Reset {
 		return api.Settings{}, rest.Invalid("the request contains no settings", `give them as {"settings": {"KEY": "VALUE"}}`)
 	}
-	values, warnings := map[string]string{}, []string(nil)
+	values := map[string]string{}
+	var warnings []string
+	var actions []api.Action
 	for _, key := range slices.Sorted(maps.Keys(in.Settings)) {
 		if fsm.IsState(key) { // Skip keys that hold runtime state. Exports from older versions contain them.
 			warnings = append(warnings,
@@ -263,6 +267,7 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 				values[row.Key] = row.Value
 				warnings = append(warnings,
 					fmt.Sprintf("%s is not reset, and stays %q: usher setting unset %[1]s resets it", row.Key, row.Value))
+				actions = append(actions, api.Action{Command: "setting unset", Name: row.Key})
 			}
 		}
 	}
@@ -271,7 +276,9 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 		return api.Settings{}, err
 	}
 	out := exported(c.View, false)
-	out.Warnings = slices.Concat(warnings, settingWarnings(c, before, slices.Sorted(maps.Keys(values))...))
+	out.Warnings, out.Actions = settingWarnings(c, before, slices.Sorted(maps.Keys(values))...)
+	out.Warnings = append(warnings, out.Warnings...)
+	out.Actions = append(actions, out.Actions...)
 	return out, nil
 }
 

@@ -98,12 +98,14 @@ func (h *handlers) listSnapshots(c *rest.Call) (api.List[api.SavedSnapshot], err
 	return h.snapshots.Get(c, func(c *rest.Call, partial *fanout.Progress[api.SavedSnapshot]) api.List[api.SavedSnapshot] {
 		var mu sync.Mutex
 		var failures []string
+		var failed []api.Ref
 		query := func(ctx context.Context, n api.Ref) ([]api.SavedSnapshot, error) {
 			part, err := h.snapshotsOn(ctx, c, n.ID)
 			if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeInternal {
 				mu.Lock()
 				defer mu.Unlock()
 				failures = append(failures, n.Name+": "+p.Detail)
+				failed = append(failed, n)
 			}
 			part.Items = slices.Clone(part.Items)
 			for i := range part.Items {
@@ -115,7 +117,8 @@ func (h *handlers) listSnapshots(c *rest.Call) (api.List[api.SavedSnapshot], err
 			return cmp.Or(b.At.Compare(a.At), cmp.Compare(a.Node.Name, b.Node.Name))
 		}))
 		slices.Sort(failures)
-		out.Failures = failures
+		slices.SortFunc(failed, rest.ByName)
+		out.Failures, out.Failed = failures, failed
 		return out
 	})
 }

@@ -74,7 +74,11 @@ func (h *handlers) applyOnce(c *rest.Call, in api.ClusterApply) (api.ClusterPlan
 	p := h.newPlanner(c, v, in)
 	out, err := p.plan()
 	if fault, ok := errors.AsType[*yamlfile.Error](err); ok {
-		err = rest.Invalid(fault.Error(), fault.Next)
+		problem := rest.Invalid(fault.Error(), fault.Next)
+		if fault.Line > 0 {
+			problem.Cause = fault.What
+		}
+		err = problem
 	}
 	switch {
 	case err != nil || len(out.Changes) == 0:

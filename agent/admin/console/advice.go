@@ -2,30 +2,20 @@ package console
 
 import (
 	"net/url"
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// advisedCommand matches a command line in the API's advice. It captures the subject, the verb and the first argument, which may
-// follow a flag, and notes whether the command changes an application's setting.
-var advisedCommand = regexp.MustCompile(`\busher ([a-z]+) ([a-z]+)(?: (?:--application )?([\w.-]*\w))?( --setting)?`)
-
-// advisedPage matches the address of a page of the manual.
-var advisedPage = regexp.MustCompile(`\bdocs/[\w/-]+\.md(?:#[\w-]+)?`)
-
 // onlineManual is where the pages of the manual are published. The console's users usually cannot read the copy on the node.
 const onlineManual = "https://github.com/ushercluster/usher/blob/main/"
 
-// Advised is actionButtons for errors and checks, whose advice is only a text. It links the commands and the page that the text quotes.
-func (v *request) Advised(advice string) []button {
-	var actions []api.Action
-	for _, found := range advisedCommand.FindAllStringSubmatch(advice, -1) {
-		actions = append(actions, api.Action{Command: found[1] + " " + found[2] + found[4], Name: found[3]})
+// Advised is actionButtons for a problem or a check, whose actions may be nil.
+func (v *request) Advised(actions *[]api.Action) []button {
+	if actions == nil {
+		return nil
 	}
-	return v.actionButtons(append(actions, api.Action{Page: advisedPage.FindString(advice)}))
+	return v.actionButtons(*actions)
 }
 
 // actionButtons returns buttons for the console's own forms that do the same as the actions' commands, and for their pages of the manual.
@@ -47,9 +37,6 @@ func (v *request) actionButtons(actions []api.Action) []button {
 func (v *request) formFor(command, name string) button {
 	form := func(label, needs string, path ...string) button {
 		return button{Name: label, Href: at(path...), Needs: needs}
-	}
-	if name == strings.ToUpper(name) && name != strings.ToLower(name) || strings.HasPrefix(name, "-") { // a placeholder or a flag
-		name = ""
 	}
 	switch command {
 	case "license apply":

@@ -58,10 +58,11 @@ func (p *applicationPage) findProblems() {
 			p.Todo = append(p.Todo, p.alarm(w))
 		}
 	}
-	for _, text := range p.Application.HostProblems {
-		isShown := func(a alarm) bool { return a.Text != "" && strings.HasPrefix(text, a.Text) }
+	for _, problem := range p.Application.Advice {
+		isShown := func(a alarm) bool { return a.Text == problem.Text }
 		if !slices.ContainsFunc(p.Todo, isShown) {
-			p.Todo = append(p.Todo, alarm{Warning: api.Warning{ID: text}, Line: sentence(text), Buttons: p.Advised(text)})
+			text := problem.String()
+			p.Todo = append(p.Todo, alarm{Warning: api.Warning{ID: text}, Line: sentence(text), Buttons: p.actionButtons(problem.Actions)})
 		}
 	}
 }

@@ -222,7 +222,7 @@ func putApplication(v *request, form url.Values) (*pageModel, error) {
 	if form.Get("https") != "" && form.Get("terms") != "" {
 		v.calls.key = "" // The key belongs to the first change, and this one can be repeated safely.
 		if _, err := v.api.SetSetting(v.ctx(), string(fsm.ACMEAcceptTerms), "true"); err != nil {
-			return v.warned(v.T("The application was saved, but the terms were not accepted"), at("applications", name), err.Error()), nil
+			return v.warned(v.T("The application was saved, but the terms were not accepted"), at("applications", name), []string{err.Error()}), nil
 		}
 	}
 	return redirectTo(at("applications", name)), nil

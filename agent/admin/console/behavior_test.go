@@ -143,7 +143,7 @@ func TestAdviceLinksToThePageOfTheManualThatItCites(t *testing.T) {
 	const page = "docs/operate/runbook.md#new-users-are-refused"
 	v := &request{Me: api.Whoami{Role: "viewer"}}
 	want := []button{{Name: "Read the manual", Href: "https://github.com/ushercluster/usher/blob/main/" + page, Page: true}}
-	if got := v.Advised("See " + page + "."); !slices.Equal(got, want) {
+	if got := v.Advised(&[]api.Action{{Page: page}}); !slices.Equal(got, want) {
 		t.Errorf("Advised(%q) = %v, want %v", page, got, want)
 	}
 }
@@ -157,22 +157,21 @@ func TestWarningsButtonsFollowItsActionsAndNotItsText(t *testing.T) {
 }
 
 func TestAdviceLinksToTheFormsThatTheRoleAllows(t *testing.T) {
-	for advice, want := range map[string][]string{
-		"start it; if it is permanently lost: usher node remove n2.":  {"nodes/n2/remove"},
-		"run usher setting unset cluster.hold":                        {"settings/cluster.hold/unset"},
-		"usher cluster certificate add FILE, not usher cluster apply": {"new-certificate"},
-		"usher node remove NODE, or usher node remove --force":        nil,
-		"usher grant add --application a, or usher application set a --setting x=y": {
-			"new-grant?application=a", "applications/a/settings",
-		},
+	for action, want := range map[api.Action][]string{
+		{Command: "node remove", Name: "n2"}:              {"nodes/n2/remove"},
+		{Command: "setting unset", Name: "cluster.hold"}:  {"settings/cluster.hold/unset"},
+		{Command: "cluster certificate", Name: "add"}:     {"new-certificate"},
+		{Command: "node remove"}:                          nil,
+		{Command: "grant add", Name: "a"}:                 {"new-grant?application=a"},
+		{Command: "application set --setting", Name: "a"}: {"applications/a/settings"},
 	} {
-		v := &request{Me: api.Whoami{Role: "admin"}}
+		v, actions := &request{Me: api.Whoami{Role: "admin"}}, &[]api.Action{action}
 		var got []string
-		for _, b := range v.Advised(advice) {
+		for _, b := range v.Advised(actions) {
 			got = append(got, strings.TrimPrefix(b.Href, root))
 		}
-		if v.Me.Role = "viewer"; !slices.Equal(got, want) || v.Advised(advice) != nil {
-			t.Errorf("Advised(%q) = %q, and %v for a viewer; want %q and none", advice, got, v.Advised(advice), want)
+		if v.Me.Role = "viewer"; !slices.Equal(got, want) || v.Advised(actions) != nil {
+			t.Errorf("Advised(%v) = %q, and %v for a viewer; want %q and none", action, got, v.Advised(actions), want)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func addCertificate(v *request, form url.Values) (*pageModel, error) {
 	files := api.CertificateFiles{Certificate: []byte(form.Get("certificate")), Key: []byte(key)}
 	added, err := v.api.AddCertificate(v.ctx(), files)
 	if err == nil && len(added.Warnings) > 0 {
-		return v.warned(v.T("Certificate added"), at("applications"), added.Warnings...), nil
+		return v.warned(v.T("Certificate added"), at("applications"), added.Warnings), nil
 	}
 	return redirectTo(at("applications")), err
 }

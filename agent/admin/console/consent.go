@@ -81,7 +81,7 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 
 	// A box replaces the advice about headers. That about files stays, because it says how to keep them.
 	if len(kinds) > 0 && q.Problem.Code != api.CodeFilesPending && q.Problem.Code != api.CodeFilesStranded {
-		q.Problem.Next = ""
+		q.Problem.Next, q.Problem.Actions = "", nil
 	}
 
 	for i, f := range q.Fields {
@@ -94,8 +94,8 @@ func (v *request) askConsent(q *dialog, form url.Values) {
 
 // noteCaution implements api.ClientConfig.Warn.
 func (v *request) noteCaution(c api.Caution) {
-	if !slices.Contains(v.cautions, c.Text) {
-		v.cautions = append(v.cautions, c.Text)
+	if !slices.ContainsFunc(v.cautions, func(noted api.Caution) bool { return noted.Text == c.Text }) {
+		v.cautions = append(v.cautions, c)
 	}
 }
 
@@ -105,10 +105,10 @@ const shownField = "shown"
 // showCautions adds the cautions of a preview or a refusal to a form.
 func (v *request) showCautions(q *dialog) {
 	var digests, texts []string
-	for _, text := range v.cautions {
-		digests = append(digests, digest(text))
-		if q.Problem == nil || !strings.Contains(q.Problem.Detail, text) {
-			texts = append(texts, sentence(text))
+	for _, c := range v.cautions {
+		digests = append(digests, digest(c.Text))
+		if q.Problem == nil || !strings.Contains(q.Problem.Detail, c.Text) {
+			texts = append(texts, sentence(c.Text))
 		}
 	}
 
@@ -120,13 +120,21 @@ func (v *request) showCautions(q *dialog) {
 
 // withCautions returns the page that follows a change, with the cautions that its form has not shown.
 func (v *request) withCautions(next *pageModel, form url.Values) *pageModel {
-	unseen := slices.DeleteFunc(v.cautions, func(text string) bool { return strings.Contains(form.Get(shownField), digest(text)) })
+	var unseen []string
+	var actions []api.Action
+	for _, c := range v.cautions {
+		if !strings.Contains(form.Get(shownField), digest(c.Text)) {
+			unseen = append(unseen, c.Text)
+			actions = append(actions, c.Action)
+		}
+	}
+
 	v.cautions = nil
 	if len(unseen) == 0 {
 		return next
 	}
 
-	warned := v.warned(v.T("The change was made, with warnings"), next.Redirect, unseen...)
+	warned := v.warned(v.T("The change was made, with warnings"), next.Redirect, unseen, actions...)
 	if next.Redirect != "" {
 		return warned
 	}

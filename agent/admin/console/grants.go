@@ -150,7 +150,7 @@ func (v *request) saveGrant(name string, spec api.GrantSpec, only api.Option) (*
 	if err != nil || len(g.Changes) == 0 {
 		return redirectTo(back), err
 	}
-	return v.warned(v.T("The grant %s is saved", g.Name), back, append(v.changesText(g.Changes), g.Warnings...)...), nil
+	return v.warned(v.T("The grant %s is saved", g.Name), back, append(v.changesText(g.Changes), g.Warnings...), g.Actions...), nil
 }
 
 func putGrant(v *request, form url.Values) (*pageModel, error) {

@@ -127,7 +127,7 @@ func setDisabled(disabled bool) func(*request, url.Values) (*pageModel, error) {
 // userSaved returns a page with the rights that a change has taken from a user, or the list of users if there are none.
 func (v *request) userSaved(u api.User) *pageModel {
 	if len(u.Warnings) > 0 {
-		return v.warned(v.T("The user %s is saved", u.Name), at("people"), u.Warnings...)
+		return v.warned(v.T("The user %s is saved", u.Name), at("people"), u.Warnings)
 	}
 	return redirectTo(at("people"))
 }

@@ -31,8 +31,8 @@ type request struct {
 	Cluster api.Status    // empty for callers with a scoped token
 	Alarms  []api.Warning // neither acknowledged nor silenced; empty for callers with a scoped token
 
-	cautions []string    // what the API has said about this request's changes and previews
-	consent  api.Consent // the kinds of cautions that the user has accepted
+	cautions []api.Caution // what the API has said about this request's changes and previews
+	consent  api.Consent   // the kinds of cautions that the user has accepted
 
 	Live   bool               // whether the page updates live
 	nodes  map[peer.ID]string // cache of node names

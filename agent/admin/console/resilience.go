@@ -201,7 +201,7 @@ func examine(v *request, _ url.Values) (*pageModel, error) {
 	for _, c := range found.Checks {
 		t.Rows = append(t.Rows, row{
 			Name: c.Check, NeedsAttention: c.Verdict == api.VerdictFailed,
-			Cells: []cell{{Badge: badges[c.Verdict]}, {Text: c.Seen, More: c.Next}}, Buttons: v.Advised(c.Next),
+			Cells: []cell{{Badge: badges[c.Verdict]}, {Text: c.Seen, More: c.Next}}, Buttons: v.Advised(c.Actions),
 		})
 	}
 	s := &pageModel{Title: v.T("%s is healthy", name), Up: &link{name, at("nodes", name)}}

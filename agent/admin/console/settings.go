@@ -203,25 +203,24 @@ func set(v *request, form url.Values) (*pageModel, error) {
 		only = api.IfMatch(etag)
 	}
 	s, err := v.api.SetSetting(v.ctx(), key, form.Get("value"), sparingPages(form, only)...)
-	return v.afterSetting(key, s.Warnings), err
+	return v.afterSetting(key, s), err
 }
 
 // afterSetting redirects to the changed setting. If the change produced warnings, it shows those first.
-func (v *request) afterSetting(key string, warnings []string) *pageModel {
-	if len(warnings) == 0 {
+func (v *request) afterSetting(key string, s api.Setting) *pageModel {
+	if len(s.Warnings) == 0 {
 		return redirectTo(settingAt(key))
 	}
-	return v.warned(v.T("%s was changed, with warnings", key), settingAt(key), warnings...)
+	return v.warned(v.T("%s was changed, with warnings", key), settingAt(key), s.Warnings, s.Actions...)
 }
 
 // warned returns the page that follows a change which has succeeded with warnings.
-func (v *request) warned(title, back string, warnings ...string) *pageModel {
+func (v *request) warned(title, back string, warnings []string, actions ...api.Action) *pageModel {
 	for i, w := range warnings {
 		warnings[i] = sentence(w)
 	}
-	lead := strings.Join(warnings, " ")
-	buttons := append(v.Advised(lead), button{Name: v.T("Back"), Href: back, Page: true})
-	return &pageModel{Title: title, Lead: lead, Static: true, Buttons: buttons}
+	buttons := append(v.actionButtons(actions), button{Name: v.T("Back"), Href: back, Page: true})
+	return &pageModel{Title: title, Lead: strings.Join(warnings, " "), Static: true, Buttons: buttons}
 }
 
 func unsetDialog(v *request) (*dialog, error) {
@@ -244,7 +243,7 @@ func unset(v *request, form url.Values) (*pageModel, error) {
 		only = append(only, api.IfMatch(etag))
 	}
 	s, err := v.api.UnsetSetting(v.ctx(), key, sparingPages(form, only...)...)
-	return v.afterSetting(key, s.Warnings), err
+	return v.afterSetting(key, s), err
 }
 
 // exportSettings returns the output of usher setting export as a download.
@@ -279,7 +278,7 @@ func importSettings(v *request, form url.Values) (*pageModel, error) {
 	}
 	out, err := v.api.ImportSettings(v.ctx(), in, sparingPages(form)...)
 	if len(out.Warnings) > 0 {
-		return v.warned(v.T("The settings were imported, with warnings"), at("settings"), out.Warnings...), nil
+		return v.warned(v.T("The settings were imported, with warnings"), at("settings"), out.Warnings, out.Actions...), nil
 	}
 	return redirectTo(at("settings") + "?state=changed"), err
 }

@@ -356,7 +356,7 @@ func useProvider(v *request, form url.Values) (*pageModel, error) {
 	if got.Callback != "" {
 		got.Warnings = append(got.Warnings, v.callback(got.Callback))
 	}
-	return v.warned(v.T("Users now sign in at %s", got.URL), at("people"), got.Warnings...), nil
+	return v.warned(v.T("Users now sign in at %s", got.URL), at("people"), got.Warnings, got.Actions...), nil
 }
 
 func testProviderDialog(v *request) (*dialog, error) {

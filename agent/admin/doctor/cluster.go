@@ -32,7 +32,7 @@ func connections(f Facts) []api.Line {
 		tried := strings.Join(p.Addrs, ", ")
 		if failed := cmp.Or(p.Err, p.BackErr); failed != nil && slices.Contains(f.Stalling, p.Name) {
 			out = append(out, ok(there, "it is running, but stalls, and a test connection failed: %s", oneLine(failed)).As(api.VerdictWarning,
-				hint.SlowMachines(p.Name)))
+				hint.SlowMachines(p.Name)).With(api.Action{Page: hint.SlowMachinesPage}))
 			continue
 		}
 		if p.Err != nil {
@@ -52,7 +52,7 @@ func stalls(f Facts) []api.Line {
 		return nil
 	}
 	return one(ok("stalls", "the agent stalls repeatedly on %s", strings.Join(f.Stalling, ", ")).As(api.VerdictWarning,
-		hint.SlowMachines(f.Stalling...)))
+		hint.SlowMachines(f.Stalling...)).With(api.Action{Page: hint.SlowMachinesPage}))
 }
 
 // portCommand suggests a shell command that tests the first address, or returns "" if there is no valid address.
@@ -222,7 +222,7 @@ func sameState(f Facts) []api.Line {
 		return f.unknown(check)
 	case len(r.Differing) > 0:
 		return one(ok(check, "differs from the state on %s", strings.Join(r.Differing, ", ")).As(api.VerdictFailed,
-			"see docs/operate/runbook.md#nodes-have-different-states"))
+			"see "+statesPage).With(api.Action{Page: statesPage}))
 	}
 	return one(ok(check, "no differences between nodes detected"))
 }
@@ -299,13 +299,13 @@ func engineIsolation(e Engine) []api.Line {
 		return nil
 	case !i.On:
 		return one(ok(check, "off: apps can read each other's files, and call each other as any user").As(api.VerdictWarning,
-			"add isolate: true to /etc/usher-apps.yaml and restart usher-apps; see docs/reference/apps.md#isolation"))
+			"add isolate: true to /etc/usher-apps.yaml and restart usher-apps; see "+isolationPage).With(api.Action{Page: isolationPage}))
 	}
 	// The rule for Unix sockets causes no warning, because few apps have such sockets, and few kernels have the rule.
 	complete := i.Has(engine.RuleFiles) && i.Has(engine.RulePorts) && i.Has(engine.RuleSignals) &&
 		!slices.Contains(i.Missing, engine.MissingServices)
 	return one(withVerdict(ok(check, "%s", i), false, !complete,
-		"provide what the missing rules need, or run only apps that trust each other; see docs/reference/apps.md#isolation"))
+		"provide what the missing rules need, or run only apps that trust each other; see "+isolationPage).With(api.Action{Page: isolationPage}))
 }
 
 // engineAPI returns a line on the driver's test call, if it made one.
@@ -313,12 +313,25 @@ func engineAPI(e Engine) []api.Line {
 	check := "engine " + e.Name + ", API"
 	switch {
 	case e.APIErr != nil:
-		seen, next, _ := strings.Cut(e.APIErr.Error(), "; ")
-		return one(ok(check, "%s", seen).As(api.VerdictWarning, cmp.Or(next, "see the product's guide in docs/qlik")))
+		return one(driverFailure(check, e.APIErr, "see the product's guide in docs/qlik", ""))
 	case e.API != "":
 		return one(ok(check, "%s", e.API))
 	}
 	return nil
+}
+
+// driverFailure returns the warning for a driver's error. next and page apply if the error has no advice of its own.
+func driverFailure(check string, err error, next, page string) api.Line {
+	seen, ownNext, ownPage := hint.Split(err)
+	if ownNext != "" {
+		next, page = ownNext, ownPage
+	}
+
+	l := ok(check, "%s", strings.Join(strings.Fields(seen), " ")).As(api.VerdictWarning, next)
+	if page != "" {
+		return l.With(api.Action{Page: page})
+	}
+	return l
 }
 
 // engineLoad returns a line on the source of an engine's load, if the engine has one or should have one.
@@ -326,10 +339,9 @@ func engineLoad(e Engine) []api.Line {
 	check := "engine " + e.Name + ", load"
 	switch {
 	case e.Health == peer.Dead:
-	case e.APIErr != nil && strings.HasSuffix(e.LoadErr, e.APIErr.Error()): // engineAPI already reports this error.
-	case e.LoadErr != "":
-		seen, next, _ := strings.Cut(strings.Join(strings.Fields(e.LoadErr), " "), "; ") // drivers put their advice after a semicolon
-		return one(ok(check, "%s", seen).As(api.VerdictWarning, cmp.Or(next, "check engine.driver: docs/reference/engines.md#load")))
+	case e.LoadErr != nil && e.APIErr != nil && strings.HasSuffix(e.LoadErr.Error(), e.APIErr.Error()): // engineAPI reports this error.
+	case e.LoadErr != nil:
+		return one(driverFailure(check, e.LoadErr, "check engine.driver: "+loadPage, loadPage))
 	case e.Permille >= 1000:
 		return one(ok(check, "saturated, according to the driver %s", e.Driver).As(api.VerdictWarning,
 			"new sessions go to other engines if possible; if this lasts, add capacity or check what the engine is doing"))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -195,8 +196,10 @@ func cases() []struct {
 		}},
 		{"engine load", func(f *Facts) { f.Engines[0].Driver, f.Engines[0].Permille = "process", 425 }},
 		{"engine saturated", func(f *Facts) { f.Engines[0].Driver, f.Engines[0].Permille = "process", 1000 }},
-		{"engine load call fails", func(f *Facts) { f.Engines[0].LoadErr = "load report: the engine answered 500" }},
-		{"engine process is hidden", func(f *Facts) { f.Engines[0].LoadErr = "the process is not visible; name its unit" }},
+		{"engine load call fails", func(f *Facts) { f.Engines[0].LoadErr = errors.New("load report: the engine answered 500") }},
+		{"engine process is hidden", func(f *Facts) {
+			f.Engines[0].LoadErr = hint.With(errors.New("the process is not visible"), "name its unit")
+		}},
 		{"apps are not isolated", func(f *Facts) { f.Engines[0].Isolation = &engine.Isolation{} }},
 		{"apps are partly isolated", func(f *Facts) {
 			f.Engines[0].Isolation = &engine.Isolation{On: true, Rules: []string{"files"}, Missing: []string{"ports (needs Linux 6.7)"}}
@@ -253,6 +256,9 @@ func TestDoctorReportsEachProblemWithANextStep(t *testing.T) {
 			if (l.Verdict == api.VerdictOK) != (l.Next == "") && l.Verdict != api.VerdictSkipped || l.Seen == "" ||
 				strings.ContainsAny(l.Seen+l.Next, "\n\t") {
 				t.Errorf("%s: Judge returned %+v, want a finding on one line, with a next step only for a problem", c.name, l)
+			}
+			if strings.Contains(l.Next, ".md") && l.Actions == nil {
+				t.Errorf("%s: the advice %q cites a page, but has no action for it", c.name, l.Next)
 			}
 			if c.name == "well" || !usual[l] {
 				write(&b, l)

@@ -25,6 +25,7 @@ func edges(f Facts) (out []api.Line) {
 			fail("this node's door has no TLS", "set door.tls in the node's configuration, and restart the agent")
 		case !e.Secret:
 			fail("edge.secret is not set", "usher setting set edge.secret --file FILE")
+			l = l.With(api.Action{Command: "setting set", Name: "edge.secret"})
 		case errors.Is(e.Err, edge.ErrWrongSecret):
 			fail(oneLine(e.Err), "give edge.secret and the edge's --secret-file the same content, and restart the edge")
 		case e.Err != nil:

@@ -233,7 +233,7 @@ type Engine struct {
 
 	Driver      string // the driver that reports the load; empty if none does
 	Permille    int    // the load that the driver reports
-	LoadErr     string // why a driver has failed, or why a local engine cannot be measured
+	LoadErr     error  // why a driver has failed, or why a local engine cannot be measured
 	DriverFails bool   // LoadErr is a failure, not a hint
 
 	API    string // the result of a test call to the product's own API; empty if the driver makes none

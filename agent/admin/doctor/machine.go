@@ -28,7 +28,7 @@ func crashes(f Facts) []api.Line {
 		return nil
 	}
 	return one(ok("core dumps", "kernel.core_pattern names a socket, so LimitCORE=1 does not keep the secrets of a crashed app out of the journal").
-		As(api.VerdictWarning, "set kernel.core_pattern to a file name or a pipe; see docs/reference/apps.md#secrets"))
+		As(api.VerdictWarning, "set kernel.core_pattern to a file name or a pipe; see "+secretsPage).With(api.Action{Page: secretsPage}))
 }
 
 func disk(f Facts) []api.Line {
@@ -171,12 +171,13 @@ func (l Library) judge() []api.Line {
 		return one(ok(check, "%s: %s", l.Folder, oneLine(l.Err)).As(api.VerdictFailed, checkDisk(l.Folder)))
 	}
 	var out []api.Line
+	setQuota := api.Action{Command: "library set", Name: l.Name}
 	if l.Closed != "" {
 		out = append(out,
 			ok(check+", readers", "engines that do not run as the agent's user cannot read %s", l.Closed).As(api.VerdictWarning,
-				"move libraries to a folder that engines can read (docs/reference/libraries.md#folders, or "+
+				"move libraries to a folder that engines can read ("+foldersPage+", or "+
 					"docs/reference/install.md#containers); ignore this if "+
-					"all engines run as the agent's user"))
+					"all engines run as the agent's user").With(api.Action{Page: foldersPage}))
 	}
 	if space := l.room(); space.Verdict != api.VerdictOK {
 		out = append(out, space)
@@ -185,7 +186,7 @@ func (l Library) judge() []api.Line {
 		quota := ok(check+", quota", "%d%% in use: %s of %s", used, humanize.IBytes(uint64(l.Bytes)), humanize.IBytes(uint64(l.Quota))) //nolint:gosec // not negative
 		out = append(out,
 			withVerdict(quota, used >= api.QuotaUrgent, true,
-				"delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE; previous versions do not count toward it"))
+				"delete files, or raise the quota: usher library set "+l.Name+" --quota SIZE; previous versions do not count toward it").With(setQuota))
 	}
 	left := uint64(max(l.Quota-l.Bytes, 0)) //nolint:gosec // not negative
 	if l.SharesDataDisk && (l.Quota == 0 || left > l.Free) {
@@ -196,7 +197,7 @@ func (l Library) judge() []api.Line {
 		out = append(out, ok(check+", disk", "%s is on the same disk as the data directory and %s: it could fill the disk and leave no "+
 			"space for the Raft log", l.Folder, seen).As(
 			api.VerdictWarning,
-			"set a quota that fits (usher library set "+l.Name+" --quota SIZE), or move the library to a separate disk"))
+			"set a quota that fits (usher library set "+l.Name+" --quota SIZE), or move the library to a separate disk").With(setQuota))
 	}
 	if len(out) > 0 {
 		return out
@@ -207,7 +208,11 @@ func (l Library) judge() []api.Line {
 // room returns the report line on the free space in a library's folder.
 func (l Library) room() api.Line {
 	space := ok("library "+l.Name+", room", "%s free of %s at %s", humanize.IBytes(l.Free), humanize.IBytes(l.Total), l.Folder)
-	return withVerdict(space, l.Free < DiskFailed, l.IsLow(), "free up space or grow the file system"+l.cleanAdvice())
+	space = withVerdict(space, l.Free < DiskFailed, l.IsLow(), "free up space or grow the file system"+l.cleanAdvice())
+	if l.Past > 0 {
+		return space.With(api.Action{Command: "library clean", Name: l.Name})
+	}
+	return space
 }
 
 // IsLow reports whether the library's disk has so little free space that it deserves a warning.

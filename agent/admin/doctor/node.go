@@ -100,7 +100,7 @@ func more(n int) string {
 const (
 	renews    = "a running agent renews the certificate well in advance: start the agent, or check its log for renewal errors"
 	joinAgain = "rejoin the cluster: run usher join-token create --replace NODE on another node, then usher leave --purge and usher " +
-		"join on this one; see docs/operate/nodes.md#replace"
+		"join on this one; see " + replacePage
 )
 
 func certificates(f Facts) []api.Line {
@@ -116,7 +116,8 @@ func certificates(f Facts) []api.Line {
 		}
 	case i.Err != nil:
 		return []api.Line{
-			ok("identity", "%s", oneLine(i.Err)).As(api.VerdictFailed, "restore the file from a backup of this directory, or "+joinAgain),
+			ok("identity", "%s", oneLine(i.Err)).As(api.VerdictFailed, "restore the file from a backup of this directory, or "+joinAgain).
+				With(api.Action{Page: replacePage}),
 			skipped("certificate authority", "the node's identity could not be loaded"),
 		}
 	}
@@ -126,7 +127,8 @@ func certificates(f Facts) []api.Line {
 	if left <= 0 {
 		own = ok("identity", "the certificate of node %s expired on %s: other nodes reject its connections", i.ID.Short(),
 			day(i.Ends)).As(api.VerdictFailed,
-			"check this machine's clock, then start the agent to renew the certificate; if the log shows that renewal fails, "+joinAgain)
+			"check this machine's clock, then start the agent to renew the certificate; if the log shows that renewal fails, "+joinAgain).
+			With(api.Action{Page: replacePage})
 	}
 	authority := withVerdict(ok("certificate authority", "expires in %s (%s)", days(ca), day(i.CAEnds)), false, ca < CertificateWarning,
 		"rotate the CA while all nodes are up: usher ca rotate")

@@ -35,7 +35,7 @@ func noticeCases() map[string]func(*Facts) {
 		"certificate authority!": func(f *Facts) { f.Identity.CAEnds = f.Now },
 		"engine * load": func(f *Facts) {
 			f.Engines = []Engine{
-				{Name: "*", Health: peer.Healthy, DriverFails: true, LoadErr: "s3cret"},
+				{Name: "*", Health: peer.Healthy, DriverFails: true, LoadErr: errors.New("s3cret")},
 				{Name: "dead", Health: peer.Dead, DriverFails: true},
 			}
 		},

@@ -435,7 +435,7 @@ func (h *handlers) showFolder(c *rest.Call, v fsm.View) (api.LibraryFolder, erro
 	}
 	out := api.LibraryFolder{
 		Folder: s.Folder, Missing: rest.NonNil(s.Missing), Aside: []api.AsideFile{}, Problem: s.Problem, Free: s.Free,
-		Refused: []api.RefusedFile{}, Gone: s.Gone, Open: s.Open, Long: s.Long,
+		Refused: []api.RefusedFile{}, Cause: s.Cause, Gone: s.Gone, Open: s.Open, Long: s.Long,
 	}
 	for _, a := range s.Aside {
 		out.Aside = append(out.Aside, api.AsideFile{Path: a.Path, Kept: a.Kept, At: a.At, Size: a.Size})

@@ -139,8 +139,9 @@ func endStamp(t time.Time) fsm.Stamp {
 }
 
 func malformedLicense(err error) *api.Problem {
+	const page = "docs/reference/qlik.md#license-files"
 	return rest.Invalid("the license cannot be read, and nothing was changed:\n"+err.Error(),
-		"correct the file, or request a new one; docs/reference/qlik.md#license-files describes the format")
+		"correct the file, or request a new one; "+page+" describes the format").With(api.Action{Page: page})
 }
 
 // checkSigner checks a signer against the trusted keys. signer is "" if the file is not signed.
@@ -151,7 +152,8 @@ func checkSigner(keys []string, signer string) error {
 			"ask for a signed file, or see usher setting get license.trusted_keys")
 	case signer != "" && !slices.Contains(keys, signer):
 		return rest.Invalid("the license is signed by a key that the cluster does not trust: "+signer,
-			"if it is the key of your license's vendor: usher setting set license.trusted_keys "+strings.Join(append(keys, signer), ","))
+			"if it is the key of your license's vendor: usher setting set license.trusted_keys "+strings.Join(append(keys, signer), ",")).
+			With(api.Action{Command: "setting set", Name: "license.trusted_keys"})
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package overview
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
@@ -50,11 +49,10 @@ func (s State) needsOwnWarning(o rpc.Outage, open []*fsm.Alert) bool {
 	if s.silences(api.WarnNewUsersRefused, causes) {
 		causes = causes[:1]
 	}
-	subject, _, _ := strings.Cut(o.Reason, ": ") // omits the counts of engines
 
 	// The lack of any engine is no other cause: the first application has then never served.
 	return slices.ContainsFunc(open, func(a *fsm.Alert) bool {
-		isSameCause := tells(a, causes, subject) || tells(a, peer.Causes{peer.CauseNoEngine}, placement.NoEngine)
+		isSameCause := tells(a, causes, o.Summary) || tells(a, peer.Causes{peer.CauseNoEngine}, placement.NoEngine)
 		return a.Warning == api.WarnNewUsersRefused && !isSameCause
 	})
 }

@@ -57,9 +57,9 @@ func fileCautions(c *rest.Call, all []api.SoleFiles) (out []api.Caution) {
 	for _, f := range all {
 		switch {
 		case f.Outlook == api.OutlookPending:
-			out = append(out, api.Caution{Kind: api.CodeFilesPending, Text: f.Text, Next: f.Advice()})
+			out = append(out, api.Caution{Kind: api.CodeFilesPending, Text: f.Text, Next: f.Advice(), Action: f.Action})
 		case f.Outlook == api.OutlookStranded, !c.Accepts(rest.FilesOfDownNode):
-			out = append(out, api.Caution{Kind: api.CodeFilesStranded, Text: f.Text, Ask: api.AskAlways, Next: f.Advice()})
+			out = append(out, api.Caution{Kind: api.CodeFilesStranded, Text: f.Text, Ask: api.AskAlways, Next: f.Advice(), Action: f.Action})
 		}
 	}
 	return out

@@ -185,7 +185,7 @@ func (r replica) describe(ch change) api.SoleFiles {
 		out.Next = "first activate one of them: usher node activate " + r.draining
 	case len(r.keepers) == 0:
 		out.Text += ", and no other running node keeps a replica"
-		out.Next = r.howToReplicate(ch)
+		out.Next, out.Action = r.howToReplicate(ch)
 	case r.sole.Blocked != "":
 		out.Text += ", which it cannot publish: " + r.sole.Blocked
 		out.Next = "run " + status + " on " + r.node.Name + ", and correct or move these files"
@@ -218,7 +218,7 @@ func (r replica) losses() string {
 }
 
 // howToReplicate advises on a library that has no other replica.
-func (r replica) howToReplicate(ch change) string {
+func (r replica) howToReplicate(ch change) (advice string, action api.Action) {
 	l := r.library
 	next := ch.after.Library(l.Name)
 	isAway := func(n *fsm.Node) bool {
@@ -227,20 +227,21 @@ func (r replica) howToReplicate(ch change) string {
 
 	switch i := slices.IndexFunc(ch.nodes, isAway); {
 	case i >= 0 && !ch.Alive(ch.nodes[i].ID):
-		return "start " + ch.nodes[i].Name
+		return "start " + ch.nodes[i].Name, action
 	case !slices.Equal(l.Nodes, next.Nodes):
 		both := []string{"''"} // Without tags, every node with an engine has a replica.
 		if len(l.Nodes) > 0 && len(next.Nodes) > 0 {
 			both = slices.Compact(slices.Sorted(slices.Values(slices.Concat(l.Nodes, next.Nodes))))
 		}
 		if len(l.Nodes) > 0 {
-			return "first select the new nodes as well as the old ones: usher library set " + l.Name + " --tag " + strings.Join(both, " --tag ")
+			return "first select the new nodes as well as the old ones: usher library set " + l.Name + " --tag " + strings.Join(both, " --tag "),
+				api.Action{Command: "library set", Name: l.Name}
 		}
-		return "first give a node that has an engine one of the new tags: usher node set NODE --add-tag " + next.Nodes[0]
+		return "first give a node that has an engine one of the new tags: usher node set NODE --add-tag " + next.Nodes[0], action
 	case len(l.Nodes) > 0:
-		return "first give another node that has an engine the library's tag: usher node set NODE --add-tag " + l.Nodes[0]
+		return "first give another node that has an engine the library's tag: usher node set NODE --add-tag " + l.Nodes[0], action
 	}
-	return "first give another node an engine, or a folder for the library under library.folders in its configuration"
+	return "first give another node an engine, or a folder for the library under library.folders in its configuration", action
 }
 
 func countText(s library.Sole) string {

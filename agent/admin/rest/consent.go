@@ -200,6 +200,10 @@ func problemFor(all []api.Caution) *api.Problem {
 	}
 
 	p := NewProblem(http.StatusConflict, all[0].Kind, strings.Join(texts, "; "), cmp.Or(all[0].Next, repeatWithout(api.HeaderAsk)))
+	if all[0].Next != "" && all[0].Action != (api.Action{}) {
+		p.Actions = &[]api.Action{all[0].Action}
+	}
+
 	switch p.Code {
 	case api.CodeWidensAccess:
 		p.Detail = "this change widens access: " + p.Detail

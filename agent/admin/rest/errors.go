@@ -141,6 +141,15 @@ func NewProblem(status int, code api.Code, detail, next string) *api.Problem {
 	}
 }
 
+// Flatten returns the texts and the actions of some advice, for the responses that list them separately.
+func Flatten(all []api.Advice) (texts []string, actions []api.Action) {
+	for _, a := range all {
+		texts = append(texts, a.String())
+		actions = append(actions, a.Actions...)
+	}
+	return texts, actions
+}
+
 // Limits for log lines about refused requests.
 const (
 	RefusalWindow   = time.Minute

@@ -45,10 +45,12 @@ func (c *Call) Judge(t safeguard.Trial) (safeguard.Verdict, error) {
 
 // refusalProblem returns the problem for a change that a rule forbids.
 func refusalProblem(r *safeguard.Refusal) *api.Problem {
+	p := Invalid(r.Text, r.Next)
 	if r.IsConflict {
-		return NewProblem(http.StatusConflict, api.CodeConflict, r.Text, r.Next)
+		p = NewProblem(http.StatusConflict, api.CodeConflict, r.Text, r.Next)
 	}
-	return Invalid(r.Text, r.Next)
+	p.Actions = r.Actions
+	return p
 }
 
 // judgeCommand completes and judges the command of a route, and notes the verdict. It returns the command that has to precede it, or nil.

@@ -48,18 +48,29 @@ func appsWithData(v fsm.View, l *fsm.Library) []string {
 // usedLibrary refuses to remove a library on which something depends.
 func (t Trial) usedLibrary() *Refusal {
 	for _, remove := range commandsOf[*fsm.RemoveLibrary](t) {
-		if why, next := t.useOf(t.Before.Library(remove.Name)); why != "" {
-			return &Refusal{
-				Section: "libraries", Name: remove.Name, Text: "cannot remove library " + remove.Name + ": " + why, Next: next, IsConflict: true,
-			}
+		why, next := t.useOf(t.Before.Library(remove.Name))
+		if why == "" {
+			continue
 		}
+
+		r := &Refusal{
+			Section: "libraries", Name: remove.Name, Text: "cannot remove library " + remove.Name + ": " + why, Next: next, IsConflict: true,
+		}
+		if t.archivesLogsIn(remove.Name) {
+			r.Actions = &[]api.Action{{Command: "setting unset", Name: string(fsm.LogArchive)}}
+		}
+		return r
 	}
 	return nil
 }
 
+func (t Trial) archivesLogsIn(name string) bool {
+	return name == fsm.LogLibrary && t.Before.ArchivedLogs() != nil && fsm.LogArchive.In(t.After)
+}
+
 // useOf says what depends on a library, and how to end that. It returns "" if nothing does.
 func (t Trial) useOf(l *fsm.Library) (why, next string) {
-	if l.Name == fsm.LogLibrary && t.Before.ArchivedLogs() != nil && fsm.LogArchive.In(t.After) {
+	if t.archivesLogsIn(l.Name) {
 		return "nodes archive their logs in it", "first run usher setting unset log.archive"
 	}
 

@@ -36,7 +36,8 @@ type Trial struct {
 type Refusal struct {
 	Section, Name string // where a cluster file has the object
 	Text, Next    string
-	IsConflict    bool // the change is valid, but something depends on the object
+	Actions       *[]api.Action // see api.Problem
+	IsConflict    bool          // the change is valid, but something depends on the object
 }
 
 func (r *Refusal) Error() string { return r.Text }

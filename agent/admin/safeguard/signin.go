@@ -110,6 +110,9 @@ func (t Trial) staleSignInHost() []api.Caution {
 	case !certs.Matches(ownHosts(t.Before), host) || certs.Matches(ownHosts(t.After), host):
 		return nil
 	}
-	return Warning(t.T("users still sign in at %s (sign_in.url), so that name must keep pointing to the doors; to move the sign-in, run "+
+
+	out := Warning(t.T("users still sign in at %s (sign_in.url), so that name must keep pointing to the doors; to move the sign-in, run "+
 		"usher provider use %s --url %s", fsm.SignInURL.In(t.After), provider, better))
+	out[0].Action = api.Action{Command: "provider use", Name: provider}
+	return out
 }

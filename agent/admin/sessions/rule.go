@@ -96,11 +96,12 @@ func (h *handlers) checkRule(resource, condition string) error {
 	if err == nil {
 		return nil
 	}
-	next := "see docs/reference/sessions.md#conditions for the syntax of conditions"
 	if m, ok := err.(interface{ Marked() string }); ok && m.Marked() != "" { //nolint:errorlint // the error is never wrapped
-		next = "correct the condition at the marked position:\n" + m.Marked()
+		return rest.Invalid(err.Error(), "correct the condition at the marked position:\n"+m.Marked())
 	}
-	return rest.Invalid(err.Error(), next)
+
+	const page = "docs/reference/sessions.md#conditions"
+	return rest.Invalid(err.Error(), "see "+page+" for the syntax of conditions").With(api.Action{Page: page})
 }
 
 func removeRule(c *rest.Call, _ api.Nothing) (api.Nothing, error) {

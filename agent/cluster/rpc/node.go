@@ -108,6 +108,7 @@ type Progress struct {
 type Outage struct {
 	Application string
 	Reason      string
+	Summary     string // Reason without the counts of engines
 	Causes      peer.Causes
 	Unreported  bool // none of the engines' nodes has reported since this agent started
 	// OnlyCause means that no other application has engines, and that the door has no other reason to refuse new users.

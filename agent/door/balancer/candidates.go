@@ -262,12 +262,15 @@ func DescribeClosed(of string, all []placement.Candidate, waits bool) string {
 	case len(f.in[openEngines])+len(f.in[suspectEngines]) > 0 || why == "":
 		return ""
 	case len(f.in[busyEngines]) == 0:
-		return "no engine" + of + " accepts new sessions: " + why
+		return ClosedSummary(of) + ": " + why
 	case waits:
 		return "new sessions" + of + " wait for a busy engine: " + why
 	}
 	return ""
 }
+
+// ClosedSummary is how DescribeClosed begins if no engine accepts new sessions. It omits the counts of engines.
+func ClosedSummary(of string) string { return "no engine" + of + " accepts new sessions" }
 
 // CountOpen returns how many of the engines accept new sessions.
 func CountOpen(all []placement.Candidate) int {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/charset"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -27,8 +28,8 @@ const (
 // failure is an error with one of the engine package's reload codes. Any other error means engine.CodeUnreachable.
 type failure struct {
 	code string
-	line int    // in the load script; 0 if unknown
-	text string // advice follows a semicolon
+	line int // in the load script; 0 if unknown
+	text string
 }
 
 func (f *failure) Error() string { return f.text }
@@ -46,15 +47,15 @@ func codeOf(err error) string {
 
 // unexpected returns the error for a response that the driver does not understand.
 func unexpected(call string, why any) error {
-	return fail(engine.CodeBadAnswer, "unexpected response to %s: %.300s; check the address and the product's version",
-		call, fmt.Sprint(why))
+	return hint.With(fail(engine.CodeBadAnswer, "unexpected response to %s: %.300s", call, fmt.Sprint(why)),
+		"check the address and the product's version")
 }
 
 // readCredential reads a text file in any encoding that Windows writes. key names it in the node's configuration.
 func readCredential(path, key string) (text string, err error) {
 	defer func() {
 		if err != nil {
-			err = fail(engine.CodeNotOffered, "cannot read the credentials: %v; check %s in this node's configuration", err, key)
+			err = hint.With(fail(engine.CodeNotOffered, "cannot read the credentials: %v", err), "check "+key+" in this node's configuration")
 		}
 	}()
 	info, err := os.Stat(path)
@@ -119,12 +120,12 @@ func roundTrip(ctx context.Context, t *http.Transport, method, url string, heade
 // connectionError explains why a call to addr got no complete response.
 func connectionError(ctx context.Context, addr string, err error) error {
 	if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return fail(engine.CodeDenied, "the certificate of %s is not trusted: %v; "+
-			"check root.pem and engine.qlik_server_name for Qlik Sense, or engine.ca for QlikView", addr, bad.Err)
+		return hint.With(fail(engine.CodeDenied, "the certificate of %s is not trusted: %v", addr, bad.Err),
+			"check root.pem and engine.qlik_server_name for Qlik Sense, or engine.ca for QlikView")
 	}
 	// The service has sent a TLS alert, so it has rejected the handshake.
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
-		return fail(engine.CodeDenied, "%s rejected the connection: %v; export the certificates again", addr, op.Err)
+		return hint.With(fail(engine.CodeDenied, "%s rejected the connection: %v", addr, op.Err), "export the certificates again")
 	}
 	switch {
 	case errors.Is(context.Cause(ctx), context.DeadlineExceeded):
@@ -134,5 +135,5 @@ func connectionError(ctx context.Context, addr string, err error) error {
 	default:
 		err = errors.New(engine.SingleLine(err.Error())) // Reduce the error to one line, because it may quote the response.
 	}
-	return fmt.Errorf("no response from %s: %w; check that the Qlik service is running and reachable", addr, err)
+	return hint.With(fmt.Errorf("no response from %s: %w", addr, err), "check that the Qlik service is running and reachable")
 }

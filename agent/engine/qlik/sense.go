@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -84,8 +85,9 @@ type senseClient struct {
 func (s *Sense) open() (*senseClient, error) {
 	const key = "engine.qlik_certificates"
 	if s.Certificates == "" {
-		return nil, fail(engine.CodeNotOffered, "this node has no Qlik Sense certificates, so it cannot read the load or reload apps; "+
-			"set %s in its configuration (docs/qlik/qliksense.md)", key)
+		return nil, hint.WithPage(
+			fail(engine.CodeNotOffered, "this node has no Qlik Sense certificates, so it cannot read the load or reload apps"),
+			"set "+key+" in its configuration", "docs/qlik/qliksense.md")
 	}
 	var pems [3][]byte
 	for i, name := range []string{"client.pem", "client_key.pem", "root.pem"} {
@@ -98,11 +100,11 @@ func (s *Sense) open() (*senseClient, error) {
 	const advice = "export the certificates in PEM format, with the secret key and without a password"
 	cert, err := tls.X509KeyPair(pems[0], pems[1])
 	if err != nil {
-		return nil, fail(engine.CodeNotOffered, "client.pem and client_key.pem in %s: %v; %s", s.Certificates, err, advice)
+		return nil, hint.With(fail(engine.CodeNotOffered, "client.pem and client_key.pem in %s: %v", s.Certificates, err), advice)
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(pems[2]) {
-		return nil, fail(engine.CodeNotOffered, "root.pem in %s contains no certificate; %s", s.Certificates, advice)
+		return nil, hint.With(fail(engine.CodeNotOffered, "root.pem in %s contains no certificate", s.Certificates), advice)
 	}
 	return &senseClient{host: s.Host, transport: newTransport(s.Dial, &tls.Config{
 		MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: s.ServerName,
@@ -125,7 +127,7 @@ func (c *senseClient) call(ctx context.Context, method, port, target string, out
 	case err != nil:
 		return err
 	case resp.denied():
-		return fail(engine.CodeDenied, "%s returned status %d; export the certificates again", path, resp.status)
+		return hint.With(fail(engine.CodeDenied, "%s returned status %d", path, resp.status), "export the certificates again")
 	case resp.status == http.StatusNotFound:
 		return fail(engine.CodeUnknown, "%s returned status 404", path)
 	case resp.status/100 != 2:

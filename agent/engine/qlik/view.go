@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -68,8 +69,8 @@ func (v *View) Reload(ctx context.Context, r engine.ReloadRequest) (engine.Reloa
 
 func (v *View) open() (*qmsClient, error) {
 	if v.URL == "" {
-		return nil, fail(engine.CodeNotOffered, "this node has no QlikView credentials, so it cannot start reloads; "+
-			"set engine.qlikview_management in its configuration (docs/qlik/qlikview.md)")
+		return nil, hint.WithPage(fail(engine.CodeNotOffered, "this node has no QlikView credentials, so it cannot start reloads"),
+			"set engine.qlikview_management in its configuration", "docs/qlik/qlikview.md")
 	}
 	password, err := readCredential(v.PasswordFile, "engine.qlikview_password_file")
 	if err != nil {
@@ -102,7 +103,7 @@ func distributionServices(ctx context.Context, c *qmsClient) ([]string, error) {
 	// A site without a Publisher license has a reload engine instead, which GetServices omits.
 	err = c.call(ctx, "GetReloadEngineServices", &found)
 	if err == nil && len(found.ReloadEngines) == 0 {
-		err = fail(engine.CodeFailed, "QlikView lists no distribution service or reload engine; "+
+		err = hint.With(fail(engine.CodeFailed, "QlikView lists no distribution service or reload engine"),
 			"check System > Setup in its management console")
 	}
 	return found.ReloadEngines, err

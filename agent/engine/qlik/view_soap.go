@@ -11,6 +11,7 @@ import (
 
 	"github.com/Azure/go-ntlmssp"
 
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -50,8 +51,8 @@ func (c *qmsClient) post(ctx context.Context, operation, key string, out any, pa
 		return err
 	}
 	if resp.denied() {
-		return fail(engine.CodeDenied, "QlikView rejected %s with status %d; check the password, and that the account is in the "+
-			"groups QlikView Management API and QlikView EDX", c.user, resp.status)
+		return hint.With(fail(engine.CodeDenied, "QlikView rejected %s with status %d", c.user, resp.status),
+			"check the password, and that the account is in the groups QlikView Management API and QlikView EDX")
 	}
 	return parseEnvelope(operation, resp, out)
 }
@@ -67,7 +68,7 @@ func (c *qmsClient) exchange(ctx context.Context, header http.Header, body []byt
 		scheme, token := ntlmChallenge(resp.header)
 		switch {
 		case scheme == "", step == 1 && len(token) == 0:
-			return resp, fail(engine.CodeDenied, "%s does not offer NTLM; check the address, and allow NTLM on that server", c.url)
+			return resp, hint.With(fail(engine.CodeDenied, "%s does not offer NTLM", c.url), "check the address, and allow NTLM on that server")
 		case step == 0:
 			token, err = ntlmssp.NewNegotiateMessage("", "")
 		default:

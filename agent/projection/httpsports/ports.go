@@ -188,6 +188,9 @@ func (p *Ports) bindProblem(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		problem.Next = fmt.Sprintf("run the agent as the packaged service; or run usher setting set %s 8443 and usher setting set %s %d, "+
 			"and try again (a public CA then needs port 443 or 80 forwarded to these)", fsm.DoorHTTPSPort, fsm.DoorHTTPPort, p.doorPort)
+		problem.Actions = &[]api.Action{
+			{Command: "setting set", Name: string(fsm.DoorHTTPSPort)}, {Command: "setting set", Name: string(fsm.DoorHTTPPort)},
+		}
 	}
 	return problem
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -31,7 +30,7 @@ func RefreshOf(app string, r *apps.Refresh) (fsm.Refresh, error) {
 		err = cmp.Or(scheduler.Validate(task), fsm.CheckTask(&task))
 	}
 	if err != nil { // The messages name the key after the task, which the author has not written.
-		return fsm.Refresh{}, errors.New("usher-app.yaml: refresh: " + strings.TrimPrefix(err.Error(), "task "+fsm.RefreshPrefix+app+": "))
+		return fsm.Refresh{}, errors.New("usher-app.yaml: refresh: " + taskspec.Reason(fsm.RefreshPrefix+app, err))
 	}
 	return fsm.Refresh{App: app, Cron: task.Cron, Every: task.Every, Zone: task.Zone, Attempts: task.Attempts, Timeout: task.Timeout}, nil
 }

@@ -263,7 +263,7 @@ func (f File) Refuse(changes []Change, now []api.Task, valid func(fsm.Task) erro
 			}
 		}
 		if err := checkTask(ch.Task, f.Tasks[ch.Task], valid); err != nil {
-			why = strings.TrimPrefix(err.Error(), "task "+ch.Task+": ")
+			why = Reason(ch.Task, err)
 		}
 		if ch.Does == "make" {
 			if there++; there > fsm.MaxTasks {

@@ -199,3 +199,8 @@ func Of(t *fsm.Task, files *fsm.TaskFiles) api.TaskSpec {
 	}
 	return out
 }
+
+// Reason returns the message of an error in a task without the task's name in front, for callers that name the task themselves.
+//
+// It has to cut the text: below feature level 17, the state's hash covers the messages of fsm.CheckTask, so they cannot change.
+func Reason(task string, err error) string { return strings.TrimPrefix(err.Error(), "task "+task+": ") }

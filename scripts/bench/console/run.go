@@ -92,7 +92,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		RulesLeftEmpty:  func(_ fsm.View, _, _ []*fsm.Node) []string { return nil },
 		TaskPlaces:      func(fsm.View, *fsm.Task) []fsm.Place { return nil },
 		TaskGroup:       func(fsm.View, *fsm.Task) *api.DirectGroup { return nil },
-		HostProblems:    func(fsm.View, *fsm.Application) []string { return nil },
+		HostProblems:    func(fsm.View, *fsm.Application) []api.Advice { return nil },
 		Output:          func(uint64, int64) (api.OutputPage, error) { return api.OutputPage{}, os.ErrNotExist },
 		Accesses:        func(audit.Query) (audit.Found, error) { return audit.Found{}, nil },
 		SavedSnapshots:  func() ([]api.SavedSnapshot, error) { return nil, nil },

@@ -341,7 +341,7 @@ func engineFacts(engines []*engine.Engine) []doctor.Engine {
 		facts := doctor.Engine{
 			Name: engine.Name(), URL: url, Health: st.Health, Since: st.Since, Err: st.Err, ProbeCommand: engine.Probe().Command(url),
 		}
-		facts.LoadErr, facts.DriverFails = cmp.Or(st.ReportErr, st.LoadHint), st.ReportErr != ""
+		facts.LoadErr, facts.DriverFails = st.LoadProblem, st.ReportErr != ""
 		if load := st.Report.Permille(); load >= 0 && !engine.Config().Builtin {
 			facts.Driver, facts.Permille = st.Report.Driver, load
 		}

@@ -449,7 +449,13 @@ func libraryConfirm(c *command.Call) error {
 		return c.Print(f, func(o *output.Printer) { o.Line("there is nothing to confirm: library %s uses %s", name, f.Folder) })
 	}
 	spec := api.ConfirmSpec{PutBack: c.CLI.Bool("put-back")}
-	why, _, _ := strings.Cut(f.Problem, "; ") // drop the advice to run this very command
+
+	// The problem's advice is to run this very command.
+	why := f.Cause
+	if why == "" { // An agent of 0.11.0 sends only the whole text.
+		why, _, _ = strings.Cut(f.Problem, "; ")
+	}
+
 	switch {
 	case f.Gone > 0 && !spec.PutBack:
 		err = c.Confirm("delete %s in library %s on all nodes, because they have disappeared from %s", output.Plural(f.Gone, "file"),

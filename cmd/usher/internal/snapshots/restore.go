@@ -206,9 +206,16 @@ func restoreKinds(c *command.Call, s *snapshot.Snapshot, only []string) error {
 	}
 	wholeKinds := !strings.Contains(strings.Join(only, ""), "/")
 	err = cluster.Apply(c, api.ClusterApply{File: file, Secrets: secrets, KeepSecrets: true, Prune: wholeKinds})
-	if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeInvalid && strings.HasPrefix(p.Detail, "line ") {
-		_, p.Detail, _ = strings.Cut(p.Detail, ": ") // Drop the line number, because the user never sees the exported file.
-		p.Next = "nothing was changed; use --only to add what is missing, or to leave this out"
+	p, ok := errors.AsType[*api.Problem](err)
+	if !ok || p.Code != api.CodeInvalid {
+		return err
+	}
+
+	if p.Cause == "" && strings.HasPrefix(p.Detail, "line ") { // An agent of 0.11.0 sends only the whole text.
+		_, p.Cause, _ = strings.Cut(p.Detail, ": ")
+	}
+	if p.Cause != "" { // Drop the line number, because the user never sees the exported file.
+		p.Detail, p.Next = p.Cause, "nothing was changed; use --only to add what is missing, or to leave this out"
 	}
 	return err
 }

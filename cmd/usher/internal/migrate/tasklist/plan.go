@@ -314,7 +314,7 @@ func validate(name string, spec api.TaskSpec) error {
 		err = cmp.Or(fsm.CheckTask(&row), scheduler.Validate(row))
 	}
 	if err != nil {
-		return errors.New(strings.TrimPrefix(err.Error(), "task "+name+": "))
+		return errors.New(taskspec.Reason(name, err))
 	}
 	return nil
 }

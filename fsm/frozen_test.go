@@ -149,7 +149,7 @@ func TestAtMostOneFeatureLevelIsUnreleased(t *testing.T) {
 }
 
 // TestReleasedRejectionTextsDoNotChange checks that the source still contains the code and text of every released rejection. The
-// golden logs cannot provoke all of them. To improve the wording of a rejection, add to plainPhrases.
+// golden logs cannot provoke all of them. To improve the wording of a released rejection, add to plainPhrases.
 func TestReleasedRejectionTextsDoNotChange(t *testing.T) {
 	got := rejections(t)
 	newest := filepath.Join(levelDir(FeatureLevel), "rejections.golden")
@@ -170,6 +170,15 @@ func TestReleasedRejectionTextsDoNotChange(t *testing.T) {
 				t.Errorf("%s: this rejection is new:\n%sMake sure that a cluster below feature level %d never returns it. %s",
 					path, line, released.Latest().Level+1, advice(path))
 			}
+		}
+	}
+}
+
+func TestRejectionsSinceLevel17NeedNoRewording(t *testing.T) {
+	hashed := goldenLines(t, filepath.Join(levelDir(levelCodeHash-1), "rejections.golden"))
+	for _, line := range rejections(t) {
+		if !slices.Contains(hashed, line) && Reword(line) != line {
+			t.Errorf("this rejection is not hashed, so write it plainly where it arises:\n%s%s", line, Reword(line))
 		}
 	}
 }

@@ -102,7 +102,8 @@ func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command, deferred bool) (Resul
 	if r, ok := f.mem.recall(it.ID); ok {
 		return r, nil
 	}
-	keyed := it.Known&WithKey != 0 && remembersKeys(txn)
+	level := levelIn(txn)
+	keyed := it.Known&WithKey != 0 && level >= LevelKeys
 	if keyed {
 		if r, ok := recallKeyed(txn, it.ID); ok {
 			return r, nil
@@ -116,15 +117,18 @@ func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command, deferred bool) (Resul
 	}
 	f.rev++
 	t := &tx{txn: txn, rev: f.rev, now: f.now, actor: it.Actor, last: &f.last, ended: &f.ended, tasks: &f.tasks, deferred: deferred}
-	if t.actor.Audited() {
-		c := t.cluster()
-		t.recordsChanges = c != nil && c.FeatureLevel >= levelAccess
-	}
+	t.recordsChanges = t.actor.Audited() && level >= levelAccess
 	err := c.apply(t)
 	if t.clock != 0 {
 		f.now = t.clock
 	}
-	f.mem.remember(it.ID, f.rev, err)
+
+	// The chain starts again when it stops covering texts. A later release that has reworded a rejection can then replay the older part
+	// of the log, and still arrive at the same chain. Rows that already differ are found by the hourly comparison.
+	if level < levelCodeHash && levelIn(txn) >= levelCodeHash {
+		f.mem.chain = [32]byte{}
+	}
+	f.mem.remember(it.ID, f.rev, err, level)
 	if keyed {
 		t.rememberKeyed(it.ID, err)
 	}

@@ -4,7 +4,7 @@ package fsm
 // nodes support it.
 //
 // Levels up to 16 are released and must never change. Any change to what Apply decides, including a default, a limit or
-// the text of a rejection, must take effect only if the cluster is at level 17, which is not released yet.
+// the text of a released rejection, must take effect only if the cluster is at level 17, which is not released yet.
 // Otherwise old and new nodes diverge during a rolling upgrade.
 const FeatureLevel = 17
 
@@ -97,6 +97,8 @@ const (
 	LevelAnyHost   = 17 // an application can have the host *
 	LevelFileSites = 17 // an application's engine can be a library
 	LevelHolders   = 17 // join tokens end with their creator, tokens and secrets with their app, and a token's groups with its user's
+
+	levelCodeHash = 17 // the state's hashes cover a rejection's code, and not its text
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

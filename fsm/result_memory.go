@@ -11,8 +11,8 @@ import (
 // resultMemory remembers the IDs and results of the last MemorySize commands, to detect retries. Every command takes exactly one
 // revision, so the revision determines its slot. A successful command costs only 16 bytes and an index entry.
 //
-// chain is a running hash of all commands ever applied and their results. It represents the result memory in the state's hash. Once
-// two nodes disagree about one command, their chains differ permanently.
+// chain is a running hash of all commands and their results. It represents the result memory in the state's hash. Once two nodes
+// disagree about one command, their chains stay different. From levelCodeHash, it leaves out the text of a rejection.
 type resultMemory struct {
 	ids     []CommandID          // a ring: revision r is at (r-1) % MemorySize
 	index   map[CommandID]uint64 // the revision of each command
@@ -46,8 +46,8 @@ func (m *resultMemory) forgotten(known, current uint64) bool {
 }
 
 // remember stores the result of the command that took revision rev, and forgets
-// the one whose slot it takes.
-func (m *resultMemory) remember(id CommandID, rev uint64, err *Error) {
+// the one whose slot it takes. level is the feature level at which the command was applied.
+func (m *resultMemory) remember(id CommandID, rev uint64, err *Error, level uint32) {
 	slot := (rev - 1) % MemorySize
 	if uint64(len(m.ids)) == slot && len(m.ids) < MemorySize {
 		m.ids = append(m.ids, id)
@@ -63,6 +63,10 @@ func (m *resultMemory) remember(id CommandID, rev uint64, err *Error) {
 	if err != nil {
 		o = outcome{err.Code, err.Message}
 		m.refused[rev] = o
+	}
+
+	if level >= levelCodeHash {
+		o.Message = ""
 	}
 	m.chain = link(m.chain, id, rev, o)
 }
@@ -116,13 +120,7 @@ type KeyedResult struct {
 	Number  uint64 // sequence number
 	ID      CommandID
 	Code    Code
-	Message string
-}
-
-// remembersKeys reports whether the cluster's feature level supports idempotency keys.
-func remembersKeys(txn *memdb.Txn) bool {
-	c := get[*Cluster](txn, tableCluster, "cluster")
-	return c != nil && c.FeatureLevel >= LevelKeys
+	Message string // not hashed from levelCodeHash, so it may differ between nodes
 }
 
 // recallKeyed returns the result of an earlier command with the same key.

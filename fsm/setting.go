@@ -71,7 +71,7 @@ func Canonical(key, value string) (string, error) {
 	return s, nil
 }
 
-// Range describes the values that the setting accepts. The text is part of hashed rejections.
+// Range describes the values that the setting accepts. The text is part of rejections, which are hashed below levelCodeHash.
 func (s Spec) Range() string {
 	switch s.Type {
 	case TypeBool:

@@ -103,11 +103,12 @@ type Proposal struct {
 	Command Command
 }
 
-// Result is the outcome of a command. It is the same on every node, and for every retry with the same ID.
+// Result is the outcome of a command. It is the same on every node, and for every retry with the same ID. Only the wording of Message
+// may differ between releases, from feature level 17.
 type Result struct {
 	Revision uint64 // the revision assigned to the command
 	Code     Code   // empty on success
-	Message  string // reason for a rejection, as hashed and stored; see Reword
+	Message  string // reason for a rejection, as stored; see Reword
 	Repeated bool   // this ID had been applied before; nothing was done now
 }
 
@@ -141,7 +142,7 @@ const (
 // Error is the rejection of a command. It is deterministic: the same command gets the same error until the state changes.
 type Error struct {
 	Code     Code
-	Message  string // as hashed and stored; display the result of Error instead
+	Message  string // as stored; display the result of Error instead
 	Revision uint64
 }
 
@@ -166,7 +167,8 @@ func refuse(c Code, format string, args ...any) *Error {
 	return &Error{Code: c, Message: fmt.Sprintf(format, pinned...)}
 }
 
-// pinnedArgument is an argument of a rejection. Rejections are hashed, so %q must not follow the compiler's version of Unicode.
+// pinnedArgument is an argument of a rejection. Below levelCodeHash, rejections are hashed, so %q must not follow the compiler's
+// version of Unicode.
 type pinnedArgument struct{ value any }
 
 // Format implements fmt.Formatter.

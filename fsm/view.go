@@ -53,8 +53,14 @@ func (v View) hash() []byte {
 	h := sha256.New()
 	h.Write(v.chain[:])
 	w := newRowWriter(h)
+	omitsTexts := v.FeatureLevel() >= levelCodeHash
 	for _, t := range tables() {
 		for row := range v.rows(t) {
+			if result, ok := row.(*KeyedResult); ok && omitsTexts {
+				bare := *result
+				bare.Message = ""
+				row = &bare
+			}
 			w.row(t.number, row)
 		}
 	}

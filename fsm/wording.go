@@ -4,9 +4,9 @@ import "strings"
 
 // Reword returns the text to display for a rejection message.
 //
-// Rejection messages are hashed and stored, so the text that a released feature level produces can never change. Their
-// unclear phrases are replaced only for display, which needs no feature level. Commands must never call Reword or
-// Error.Error, because that would make the state depend on the replacements.
+// Below levelCodeHash, rejection messages are hashed, so their text cannot change while StartLevel is lower. Their unclear phrases are
+// replaced only for display, which needs no feature level. A newer rejection is written plainly where it arises. Commands must never
+// call Reword or Error.Error, because that would make the state depend on the replacements.
 func Reword(message string) string {
 	// These begin with a user's name, which the console would capitalize.
 	if strings.HasSuffix(message, " has the seat already") || strings.HasSuffix(message, " has no such seat") {

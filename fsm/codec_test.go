@@ -206,6 +206,8 @@ func samples() []Command {
 		&RenewCertificate{Name: "a"}, &RemoveCertificate{Name: "a", If: 1},
 		&PutSeatGroup{Group: "g", Seats: true},
 		&SeatMember{Node: "n", User: "u", Group: "g"},
+		&SkipOccurrence{OccurrenceID: id, State: OccurrenceSkipped, Reason: "r", Overlapped: true},
+		&ReportCarrier{Node: "n", Library: 1, Disk: []byte{2}, Folder: "f", WarningList: []CarrierWarning{{"c", "t"}}},
 	}
 }
 

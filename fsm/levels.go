@@ -98,7 +98,9 @@ const (
 	LevelFileSites = 17 // an application's engine can be a library
 	LevelHolders   = 17 // join tokens end with their creator, tokens and secrets with their app, and a token's groups with its user's
 
-	levelCodeHash = 17 // the state's hashes cover a rejection's code, and not its text
+	levelCodeHash     = 17 // the state's hashes cover a rejection's code, and not its text
+	LevelOverlapField = 17 // a run records in a field that it was skipped for an overlap
+	levelWarningList  = 17 // a replica reports its warnings as a list, and not in the text of its problem
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

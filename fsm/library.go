@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/hashicorp/go-memdb"
+	"github.com/hashicorp/go-msgpack/v2/codec"
 
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -118,26 +119,47 @@ type Carrier struct {
 	Folder   string // path on the node
 	Complete uint64 // the replica has all versions up to this revision
 	Missing  int    // number of files that the replica still lacks
-	Problem  string // read it with Stopped and Warnings
+	Problem  string // read it with Stopped, because below feature level 17 it may hold warnings instead
 	At       Stamp
+
+	// From feature level 17:
+	WarningList []CarrierWarning // read it with Warnings
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (c *Carrier) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, c, "At") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (c *Carrier) CodecDecodeSelf(d *codec.Decoder) {
+	type plain Carrier
+	d.MustDecode((*plain)(c))
 }
 
 // CarrierWarning is a problem that needs attention but does not stop a replica from being updated.
 type CarrierWarning struct{ Code, Text string }
 
+// fitWarnings returns the warnings with their texts on one line each, and truncated so that all fit into one report.
+func fitWarnings(all []CarrierWarning) (out []CarrierWarning) {
+	for _, w := range all {
+		room := (maxProblemBytes-len(warningsHeader))/len(all) - len(w.Code+" \n")
+		text := printable(w.Text)
+		out = append(out, CarrierWarning{w.Code, strings.ToValidUTF8(text[:min(len(text), max(room, 0))], "")})
+	}
+	return out
+}
+
 // warningsHeader begins a Carrier.Problem that holds warnings, one "CODE TEXT" on each line.
 const warningsHeader = "warnings:\n"
 
-// PackWarnings encodes warnings for Carrier.Problem, truncating their texts to fit. Agents below feature level 10 would misread the
-// result as the reason why the replica has stopped.
+// PackWarnings encodes warnings for Carrier.Problem, where they are kept below feature level 17.
 func PackWarnings(all []CarrierWarning) string {
 	if len(all) == 0 {
 		return ""
 	}
-	out, room := warningsHeader, (maxProblemBytes-len(warningsHeader))/len(all)-1
-	for _, w := range all {
-		line := printable(w.Code + " " + w.Text)
-		out += strings.ToValidUTF8(line[:min(len(line), room)], "") + "\n"
+
+	out := warningsHeader
+	for _, w := range fitWarnings(all) {
+		out += w.Code + " " + w.Text + "\n"
 	}
 	return out
 }
@@ -150,13 +172,16 @@ func (c *Carrier) Stopped() string {
 	return c.Problem
 }
 
-// Warnings returns the warnings that the replica has reported with PackWarnings.
+// Warnings returns the warnings that the replica has reported. The caller must not modify them.
 func (c *Carrier) Warnings() (out []CarrierWarning) {
-	if lines, ok := strings.CutPrefix(c.Problem, warningsHeader); ok {
-		for line := range strings.Lines(lines) {
-			code, text, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
-			out = append(out, CarrierWarning{code, text})
-		}
+	lines, isPacked := strings.CutPrefix(c.Problem, warningsHeader)
+	if !isPacked {
+		return c.WarningList
+	}
+
+	for line := range strings.Lines(lines) {
+		code, text, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		out = append(out, CarrierWarning{code, text})
 	}
 	return out
 }
@@ -490,6 +515,34 @@ type ReportCarrier struct {
 	Complete uint64
 	Missing  int
 	Problem  string
+
+	// From feature level 17:
+	WarningList []CarrierWarning // see SetWarnings
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (c *ReportCarrier) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, c, "Problem") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (c *ReportCarrier) CodecDecodeSelf(d *codec.Decoder) {
+	type plain ReportCarrier
+	d.MustDecode((*plain)(c))
+}
+
+// SetWarnings adds warnings to a report that has no Problem, in the form for the cluster's feature level. It truncates long texts.
+func (c *ReportCarrier) SetWarnings(all []CarrierWarning, level uint32) {
+	if level < levelWarningList {
+		c.Problem = PackWarnings(all)
+		return
+	}
+	c.WarningList = fitWarnings(all)
+}
+
+func (c *ReportCarrier) level() uint32 {
+	if len(c.WarningList) > 0 {
+		return levelWarningList
+	}
+	return 0
 }
 
 func (*ReportCarrier) kind() Kind                       { return KindReportCarrier }
@@ -506,13 +559,24 @@ func (c *ReportCarrier) apply(t *tx) *Error {
 		}
 		return nil
 	}
+
+	var warnings []CarrierWarning
+	if levelIn(t.txn) >= levelWarningList && len(c.WarningList) > 0 {
+		warnings = c.WarningList
+	}
+	texts := []string{c.Problem}
+	for _, w := range warnings {
+		texts = append(texts, w.Code, w.Text)
+	}
+	text := strings.Join(texts, " ") // The problem and the warnings share one limit.
+
 	switch {
 	case get[*Node](t.txn, tableNodes, string(c.Node)) == nil:
 		return refuse(CodeRemoved, "node %s is no member", clip(string(c.Node), 32))
 	case libraryByID(t.txn, c.Library) == nil:
 		return refuse(CodeNotFound, "the library was removed")
 	case len(c.Disk) != 16 || c.Folder == "" || len(c.Folder) > maxFolderBytes || !utf8.ValidString(c.Folder) ||
-		len(c.Problem) > maxProblemBytes || !utf8.ValidString(c.Problem) || c.Missing < 0:
+		len(text) > maxProblemBytes || !utf8.ValidString(text) || c.Missing < 0:
 		return refuse(CodeInvalid, "the report of a library's folder is malformed")
 	}
 	for other := range each[*Carrier](t.txn, tableCarriers) {
@@ -523,7 +587,7 @@ func (c *ReportCarrier) apply(t *tx) *Error {
 	}
 	row := &Carrier{
 		Meta: t.fresh(), Library: c.Library, Node: c.Node, Disk: c.Disk, Number: t.rev, Folder: c.Folder,
-		Complete: c.Complete, Missing: c.Missing, Problem: c.Problem, At: t.now,
+		Complete: c.Complete, Missing: c.Missing, Problem: c.Problem, At: t.now, WarningList: warnings,
 	}
 	if old != nil {
 		row.Meta = t.changed(old.Meta)

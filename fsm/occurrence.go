@@ -76,41 +76,43 @@ type Occurrence struct {
 	Origin Stamp `codec:"-"` // for a run that another task has triggered, see ChainDue; otherwise zero
 
 	// From feature level 17:
-	ByHand bool `codec:"-"` // it has an Origin, and the first run of its chain was requested by hand
+	ByHand     bool `codec:"-"` // it has an Origin, and the first run of its chain was requested by hand
+	Overlapped bool `codec:"-"` // it was skipped because an earlier run had not ended
 }
 
-// An occurrence without an origin keeps its released encoding. packGrown would do that too, but it would make snapshots twelve times
-// slower, because most rows are occurrences.
+// An occurrence without the newer fields keeps its released encoding. packGrown would do that too, but it would make snapshots twelve
+// times slower, because most rows are occurrences.
 type (
 	releasedOccurrence Occurrence
 	grownOccurrence    struct {
 		releasedOccurrence
 		GrownOrigin Stamp
 	}
-	byHandOccurrence struct {
+	level17Occurrence struct {
 		grownOccurrence
-		GrownByHand bool
+		GrownByHand     bool
+		GrownOverlapped bool
 	}
 )
 
 // CodecEncodeSelf implements codec.Selfer.
 func (o *Occurrence) CodecEncodeSelf(e *codec.Encoder) {
 	switch {
-	case o.Origin == 0:
-		e.MustEncode((*releasedOccurrence)(o))
-	case !o.ByHand:
+	case o.ByHand || o.Overlapped:
+		e.MustEncode(&level17Occurrence{grownOccurrence{releasedOccurrence(*o), o.Origin}, o.ByHand, o.Overlapped})
+	case o.Origin != 0:
 		e.MustEncode(&grownOccurrence{releasedOccurrence(*o), o.Origin})
 	default:
-		e.MustEncode(&byHandOccurrence{grownOccurrence{releasedOccurrence(*o), o.Origin}, true})
+		e.MustEncode((*releasedOccurrence)(o))
 	}
 }
 
 // CodecDecodeSelf implements codec.Selfer.
 func (o *Occurrence) CodecDecodeSelf(d *codec.Decoder) {
-	var row byHandOccurrence
+	var row level17Occurrence
 	d.MustDecode(&row)
 	*o = Occurrence(row.releasedOccurrence)
-	o.Origin, o.ByHand = row.GrownOrigin, row.GrownByHand
+	o.Origin, o.ByHand, o.Overlapped = row.GrownOrigin, row.GrownByHand, row.GrownOverlapped
 }
 
 // Place is where a task runs: a node, or an engine on a node.
@@ -418,9 +420,28 @@ type SkipOccurrence struct {
 	OccurrenceID
 	State  OccurrenceState // OccurrenceMissed or OccurrenceSkipped
 	Reason string
+
+	// From feature level 17:
+	Overlapped bool // as in Occurrence
+}
+
+// CodecEncodeSelf implements codec.Selfer.
+func (c *SkipOccurrence) CodecEncodeSelf(e *codec.Encoder) { packGrown(e, c, "Reason") }
+
+// CodecDecodeSelf implements codec.Selfer.
+func (c *SkipOccurrence) CodecDecodeSelf(d *codec.Decoder) {
+	type plain SkipOccurrence
+	d.MustDecode((*plain)(c))
 }
 
 func (*SkipOccurrence) kind() Kind { return KindSkipOccurrence }
+
+func (c *SkipOccurrence) level() uint32 {
+	if c.Overlapped {
+		return LevelOverlapField
+	}
+	return 0
+}
 
 func (c *SkipOccurrence) apply(t *tx) *Error {
 	if c.State != OccurrenceMissed && c.State != OccurrenceSkipped {
@@ -445,6 +466,7 @@ func (c *SkipOccurrence) apply(t *tx) *Error {
 		cp.Modified = t.rev
 		row = &cp
 	}
+	row.Overlapped = c.Overlapped && levelIn(t.txn) >= LevelOverlapField
 	t.end(row, c.State, clip(c.Reason, MaxOutputBytes))
 	t.moveCursor(task, row)
 	return nil

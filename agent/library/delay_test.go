@@ -80,7 +80,7 @@ func TestOpenFileDelaysItsWholePublication(t *testing.T) {
 				a.stop() // With the publisher stopped, the other node must use the content that it has already downloaded.
 				w.unlock("f")
 				w.wantFiles(change...)
-				if r := report(); r.Problem != "" || r.Missing != 0 {
+				if r := report(); r.Problem != "" || len(r.Warnings()) > 0 || r.Missing != 0 {
 					t.Errorf("after the file was closed, the replica reports %+v, want no problem and no missing files", r)
 				}
 			})

@@ -376,9 +376,14 @@ func (m *machine) status() Status {
 	return s
 }
 
-// reported returns the problem that the node has reported for its replica, which every node shows.
+// reported returns the problem or the warnings that the node has reported for its replica, which every node shows.
 func (m *machine) reported() string {
-	return m.c.View().Carrier(m.c.library().ID(), idOfNode(m.i)).Problem
+	row := m.c.View().Carrier(m.c.library().ID(), idOfNode(m.i))
+	out := row.Stopped()
+	for _, w := range row.Warnings() {
+		out += w.Code + " " + w.Text + "\n"
+	}
+	return out
 }
 
 // version returns the bytes that the node serves for a version.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -476,9 +477,9 @@ func (r *replica) report(ctx context.Context) error {
 	switch {
 	case f != nil && f == r.loop.registered:
 		is, warnings = r.statusReport(f), r.warnings(f)
-		// Warnings are sent in the field Problem, so they can be reported only if there is no problem.
+		// A replica that has stopped reports only why.
 		if is.Problem == "" {
-			is.Problem = fsm.PackWarnings(warnings)
+			is.SetWarnings(warnings, n.View().FeatureLevel())
 		}
 	case f == nil && known != nil: // The folder is no longer available, so repeat the last report with the reason added.
 		is = fsm.ReportCarrier{
@@ -495,7 +496,7 @@ func (r *replica) report(ctx context.Context) error {
 	lacksLogs := r.holdsLogs && is.Missing > 0 && now.Sub(r.loop.statusAt) < reportEvery
 	otherFolder := known == nil || string(known.Disk) != string(is.Disk) || known.Folder != is.Folder
 	urgent := otherFolder ||
-		known.Problem != is.Problem && !onlyNumbers ||
+		(known.Problem != is.Problem || !slices.Equal(known.WarningList, is.WarningList)) && !onlyNumbers ||
 		(known.Missing == 0) != (is.Missing == 0) && !lacksLogs ||
 		known.Complete > is.Complete // The cluster must stop counting on versions that the folder may no longer have.
 	if !urgent && (known.Complete >= is.Complete || now.Sub(r.loop.statusAt) < reportEvery) {

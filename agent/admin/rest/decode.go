@@ -4,19 +4,19 @@ import (
 	"bytes"
 	"cmp"
 	"encoding"
-	"encoding/json"
+	jsonv1 "encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"mime"
 	"net/http"
 	"reflect"
+	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/ushercluster/usher/agent/api"
@@ -96,39 +96,127 @@ func (c *Call) ClearReadDeadline() {
 	_ = http.NewResponseController(c.Writer).SetReadDeadline(time.Time{}) // An error means that the connection is closed anyway.
 }
 
-// DecodeJSON decodes a JSON object more strictly than encoding/json does. It rejects data after the object, duplicate fields, and
-// field names in the wrong case. If strict is set, it also rejects unknown fields.
+// DecodeJSON decodes a JSON object, or returns a problem that says what to correct. It rejects data after the object, duplicate fields,
+// field names in the wrong case, and unknown fields. If strict is not set and the first such name is unknown in any case, the sender is
+// taken to be a newer release, and all such names are ignored.
 func DecodeJSON(b []byte, into any, strict bool) error {
 	b, err := utf8Body(b)
 	if err != nil {
 		return err
 	}
-	dec := json.NewDecoder(bytes.NewReader(b))
-	ck := jsonChecker{dec: dec, strict: strict}
-	if err := ck.value(reflect.TypeOf(into).Elem(), ""); err != nil {
+	if err := checkSyntax(b); err != nil {
 		return err
 	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return Malformed("there is more data after the JSON value", "send one object")
+
+	// Values are read by the rules of version 1, which wrote them. For example, it writes a time.Duration as a number.
+	rules := json.JoinOptions(jsonv1.DefaultOptionsV1(), json.MatchCaseInsensitiveNames(false), jsonv1.ReportErrorsWithLegacySemantics(false))
+	err = json.Unmarshal(b, into, rules, json.RejectUnknownMembers(true))
+	if !strict && isNewerField(err) {
+		err = json.Unmarshal(b, into, rules)
 	}
-	if t := bytes.TrimSpace(b); t[0] != '{' {
-		return Malformed("the body must be a JSON object", "")
+	if err != nil {
+		return valueProblem(err)
 	}
-	return decodeProblem(json.Unmarshal(b, into))
+	return nil
 }
 
-func decodeProblem(err error) error {
-	var te *json.UnmarshalTypeError
-	var pe *time.ParseError
-	switch {
-	case err == nil:
-		return nil
-	case errors.As(err, &pe):
-		return Malformed(excerpt.Of(strings.Trim(pe.Value, `"`), 64)+" is not a time", "write it like 2030-01-31T06:00:00Z")
-	case errors.As(err, &te):
-		return Malformed(fmt.Sprintf("the field %s is a %s and must be %s", te.Field, te.Value, typeText(te.Type)), "")
+// maxDepth bounds the nesting of bodies; ours are shallow.
+const maxDepth = 16
+
+// checkSyntax returns a problem unless b is exactly one JSON object, without duplicate names or deep nesting.
+func checkSyntax(b []byte) error {
+	dec := jsontext.NewDecoder(bytes.NewBuffer(b))
+	isObject := dec.PeekKind() == jsontext.KindBeginObject
+	for isOpen := true; isOpen; isOpen = dec.StackDepth() > 0 {
+		if _, err := dec.ReadToken(); err != nil {
+			return syntaxProblem(b, err)
+		}
+		if dec.StackDepth() > maxDepth {
+			return Malformed("the body is nested too deeply", "")
+		}
 	}
-	return Malformed(excerpt.Of(err.Error(), 256), "")
+
+	if _, err := dec.ReadToken(); !errors.Is(err, io.EOF) {
+		return Malformed("there is more data after the JSON value", "send one object")
+	}
+	if !isObject {
+		return Malformed("the body must be a JSON object", "")
+	}
+	return nil
+}
+
+var leadingSurrogate = regexp.MustCompile(`^\\u[dD][89a-fA-F][0-9a-fA-F]{2}`)
+
+// syntaxProblem explains an error that the decoder has found in b.
+func syntaxProblem(b []byte, err error) error {
+	if e, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		if errors.Is(e, jsontext.ErrDuplicateName) {
+			return Malformed("the field "+fieldPath(e.JSONPointer)+" is given twice", "")
+		}
+		if half := leadingSurrogate.Find(b[min(int(e.ByteOffset), len(b)):]); half != nil {
+			return Malformed("the body has "+string(half)+", which is half of a surrogate pair", "send both halves, or the character itself")
+		}
+		err = e.Err
+	}
+	return Malformed("the body is not JSON: "+excerpt.Of(err.Error(), 128), "")
+}
+
+// isNewerField reports whether err is about an unknown field, other than a known one in the wrong case.
+func isNewerField(err error) bool {
+	e, ok := errors.AsType[*json.SemanticError](err)
+	if !ok || !errors.Is(e, json.ErrUnknownName) {
+		return false
+	}
+	return !slices.ContainsFunc(fieldNames(e.GoType), func(name string) bool { return strings.EqualFold(name, e.JSONPointer.LastToken()) })
+}
+
+// valueProblem explains why valid JSON does not match its Go type.
+func valueProblem(err error) error {
+	if e, ok := errors.AsType[*time.ParseError](err); ok {
+		return Malformed(excerpt.Of(strings.Trim(e.Value, `"`), 64)+" is not a time", "write it like 2030-01-31T06:00:00Z")
+	}
+
+	e, ok := errors.AsType[*json.SemanticError](err)
+	switch {
+	case !ok:
+		return Malformed(excerpt.Of(err.Error(), 256), "")
+	case errors.Is(e, json.ErrUnknownName):
+		return Malformed("there is no field "+fieldPath(e.JSONPointer)+" here", suggest(e.JSONPointer.LastToken(), fieldNames(e.GoType)))
+	case e.JSONKind != jsontext.KindString || e.Err == nil:
+		return Malformed(fmt.Sprintf("the field %s is %s and must be %s", fieldPath(e.JSONPointer), valueText(e), typeText(e.GoType)), "")
+	case reflect.PointerTo(e.GoType).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()): // Our types explain their own errors.
+		return Malformed(excerpt.Of(e.Err.Error(), 256), "")
+	}
+	return Malformed("the field "+fieldPath(e.JSONPointer)+" is invalid: "+excerpt.Of(e.Err.Error(), 128), "")
+}
+
+// fieldPath returns a pointer such as /call/url as call.url, shortened for a message.
+func fieldPath(p jsontext.Pointer) string {
+	return excerpt.Of(strings.Join(slices.Collect(p.Tokens()), "."), 64)
+}
+
+// fieldNames returns the sorted JSON names of a struct's fields, including those of embedded structs.
+func fieldNames(t reflect.Type) (names []string) {
+	for _, f := range reflect.VisibleFields(t) {
+		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if !f.Anonymous && f.IsExported() && name != "-" && name != "" {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func valueText(e *json.SemanticError) string {
+	switch e.JSONKind {
+	case jsontext.KindBeginObject:
+		return "an object"
+	case jsontext.KindBeginArray:
+		return "an array"
+	case jsontext.KindTrue, jsontext.KindFalse:
+		return "a bool"
+	}
+	return strings.TrimSpace(fmt.Sprintf("a %s %.64s", e.JSONKind, []byte(e.JSONValue)))
 }
 
 func typeText(t reflect.Type) string {
@@ -150,120 +238,8 @@ func typeText(t reflect.Type) string {
 	return "a number"
 }
 
-// maxDepth bounds the nesting of bodies; ours are shallow.
-const maxDepth = 16
-
-// jsonChecker walks JSON along the type that it will be decoded into.
-type jsonChecker struct {
-	dec    *json.Decoder
-	strict bool
-	depth  int
-}
-
-// value checks the next JSON value against the type t. If t is nil, any field names are accepted.
-func (k *jsonChecker) value(t reflect.Type, path string) error {
-	tok, err := k.dec.Token()
-	if err != nil {
-		return Malformed("the body is not JSON: "+excerpt.Of(err.Error(), 128), "")
-	}
-	d, ok := tok.(json.Delim)
-	if !ok {
-		return nil
-	}
-	if k.depth++; k.depth > maxDepth {
-		return Malformed("the body is nested too deeply", "")
-	}
-	defer func() { k.depth-- }()
-	t = structOf(t)
-	if d == '[' {
-		var elem reflect.Type
-		if t != nil && t.Kind() == reflect.Slice {
-			elem = t.Elem()
-		}
-		for k.dec.More() {
-			if err := k.value(elem, path); err != nil {
-				return err
-			}
-		}
-	} else if err := k.object(t, path); err != nil {
-		return err
-	}
-	if _, err := k.dec.Token(); err != nil { // the closing bracket or brace
-		return Malformed("the body is not JSON: "+excerpt.Of(err.Error(), 128), "")
-	}
-	return nil
-}
-
-func (k *jsonChecker) object(t reflect.Type, path string) error {
-	fields := jsonFields(t)
-	seen := map[string]bool{}
-	for k.dec.More() {
-		tok, err := k.dec.Token()
-		name, ok := tok.(string)
-		if err != nil || !ok {
-			return Malformed("the body is not JSON", "")
-		}
-		if seen[name] {
-			return Malformed("the field "+excerpt.Of(path+name, 64)+" is given twice", "")
-		}
-		seen[name] = true
-		var ft reflect.Type
-		switch {
-		case fields != nil:
-			known := false
-			if ft, known = fields[name]; !known && (k.strict || differsOnlyInCase(name, fields)) {
-				return Malformed("there is no field "+excerpt.Of(path+name, 64)+" here", suggest(name, slices.Sorted(maps.Keys(fields))))
-			}
-		case t != nil && t.Kind() == reflect.Map:
-			ft = t.Elem()
-		}
-		if err := k.value(ft, path+name+"."); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// differsOnlyInCase reports whether name matches a known field when case is ignored. encoding/json would accept such a name.
-func differsOnlyInCase(name string, fields map[string]reflect.Type) bool {
-	for f := range fields {
-		if strings.EqualFold(f, name) {
-			return true
-		}
-	}
-	return false
-}
-
-// structOf returns the type that t points to, or t itself if it is not a pointer. It returns nil for types that unmarshal from text.
-func structOf(t reflect.Type) reflect.Type {
-	for t != nil && t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	if t == nil || reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
-		return nil
-	}
-	return t
-}
-
-// jsonFields returns a struct's JSON fields, including those of embedded structs; nil for other
-// types.
-func jsonFields(t reflect.Type) map[string]reflect.Type {
-	if t == nil || t.Kind() != reflect.Struct {
-		return nil
-	}
-	out := map[string]reflect.Type{}
-	for _, f := range reflect.VisibleFields(t) {
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if f.Anonymous || !f.IsExported() || name == "-" || name == "" {
-			continue
-		}
-		out[name] = f.Type
-	}
-	return out
-}
-
-// utf8Body converts a JSON body to UTF-8 and rejects invalid text, which encoding/json would silently replace with U+FFFD. The body
-// may have a byte order mark or be UTF-16, like many files from Windows.
+// utf8Body converts a JSON body to UTF-8, or says which line is invalid. The body may have a byte order mark or be UTF-16, like many
+// files from Windows.
 func utf8Body(b []byte) ([]byte, error) {
 	if len(b) == 0 {
 		return nil, Malformed("the request body must be a JSON object", "see /v1/openapi.json for its fields")
@@ -280,41 +256,5 @@ func utf8Body(b []byte) ([]byte, error) {
 		}
 		b = []byte(text)
 	}
-	if half := loneSurrogate(b); half != "" {
-		return nil, Malformed("the body has "+half+", which is half of a surrogate pair", "send both halves, or the character itself")
-	}
 	return b, nil
-}
-
-// loneSurrogate returns the first \uXXXX escape in b that is an unpaired surrogate, or "" if there is none.
-func loneSurrogate(b []byte) string {
-	for {
-		i := bytes.IndexByte(b, '\\')
-		if i < 0 || i+1 >= len(b) {
-			return ""
-		}
-		b = b[i:]
-		first, ok := escaped(b)
-		switch {
-		case !ok:
-			b = b[2:]
-		case !utf16.IsSurrogate(first):
-			b = b[6:]
-		default:
-			second, _ := escaped(b[6:])
-			if utf16.DecodeRune(first, second) == utf8.RuneError {
-				return string(b[:6])
-			}
-			b = b[12:]
-		}
-	}
-}
-
-// escaped decodes the \uXXXX escape at the start of b, if there is one.
-func escaped(b []byte) (rune, bool) {
-	if len(b) < 6 || b[0] != '\\' || b[1] != 'u' {
-		return 0, false
-	}
-	n, err := strconv.ParseUint(string(b[2:6]), 16, 16)
-	return rune(n), err == nil //nolint:gosec // 16 bits
 }

@@ -64,9 +64,28 @@ func TestBodyIsConvertedToUTF8OrRejected(t *testing.T) {
 		`{"user": "\uDE00\uD83D"}`:     `\uDE00, which is half`,
 		`{"user": "\\\ud83dabcdefgh"}`: `\ud83d, which is half`,
 	} {
-		if got, err := utf8Body([]byte(in)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("utf8Body(%q) = %q, %v; want an error with %q", in, got, err, want)
+		if err := DecodeJSON([]byte(in), new(map[string]string), true); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("DecodeJSON(%q) = %v, want an error with %q", in, err, want)
 		}
+	}
+}
+
+func TestInvalidBase64ErrorNamesTheField(t *testing.T) {
+	err := DecodeJSON([]byte(`{"nonce": "?"}`), new(rpc.DialBackRequest), true)
+	if got := fmt.Sprint(err); !strings.Contains(got, "the field nonce is invalid") {
+		t.Errorf("DecodeJSON = %s, want it to name the field", got)
+	}
+}
+
+func TestAgentsValuesAreReadAsTheyWereWritten(t *testing.T) {
+	type body struct {
+		Wait time.Duration `json:"wait"`
+		Hash [2]byte       `json:"hash"`
+	}
+	var got body
+	testkit.OK(t, DecodeJSON([]byte(`{"newer": 1, "wait": 1000000000, "hash": [1, 2]}`), &got, false))
+	if want := (body{time.Second, [2]byte{1, 2}}); got != want {
+		t.Errorf("DecodeJSON = %+v, want %+v", got, want)
 	}
 }
 

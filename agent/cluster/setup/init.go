@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/rs/zerolog"
 
@@ -144,11 +145,8 @@ type newCluster struct {
 }
 
 func generateCluster(first pki.Pending, name string, now time.Time) (*newCluster, error) {
-	f := &newCluster{name: name, pending: first, tokenName: "first-admin"}
+	f := &newCluster{uuid: uuid.NewV4().String(), name: name, pending: first, tokenName: "first-admin"}
 	var err error
-	if f.uuid, err = pki.NewUUID(rand.Reader); err != nil {
-		return nil, err
-	}
 	if f.ca, err = pki.NewCA(f.uuid, name, now); err != nil {
 		return nil, err
 	}

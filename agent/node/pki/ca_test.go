@@ -243,14 +243,11 @@ func TestCACannotCertifyOtherClusters(t *testing.T) {
 	}
 }
 
-func TestNewUUIDReturnsVersion4(t *testing.T) {
-	for seed := range byte(50) {
-		u, err := NewUUID(stream(seed))
-		if err != nil || !validUUID(u) || u[14] != '4' || !strings.ContainsRune("89ab", rune(u[19])) {
-			t.Errorf("NewUUID = %q, %v, want a UUID of version 4", u, err)
+func TestUUIDIsValidOnlyInLowercaseWithHyphens(t *testing.T) {
+	const valid = "f81d4fae-7dec-11d0-a765-00a0c91e6bf6"
+	for _, s := range []string{valid, strings.ToUpper(valid), strings.ReplaceAll(valid, "-", ""), "{" + valid + "}", "urn:uuid:" + valid, ""} {
+		if got := validUUID(s); got != (s == valid) {
+			t.Errorf("validUUID(%q) = %t, want %t", s, got, !got)
 		}
-	}
-	if _, err := NewUUID(strings.NewReader("short")); err == nil {
-		t.Error("NewUUID with too little randomness succeeded, want an error")
 	}
 }

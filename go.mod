@@ -2,6 +2,9 @@ module github.com/ushercluster/usher
 
 go 1.27.0
 
+// Without this, TLS 1.2 clients get P-384, whose key exchange takes about six times as long as that of X25519.
+godebug tlsdemote256ecc=0
+
 require (
 	github.com/Azure/go-ntlmssp v0.1.1
 	github.com/agnivade/levenshtein v1.2.2
@@ -22,7 +25,7 @@ require (
 	github.com/hashicorp/memberlist v0.6.0
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
-	github.com/hashicorp/raft-wal v0.4.1
+	github.com/hashicorp/raft-wal v0.4.2
 	github.com/jcmturner/gokrb5/v8 v8.4.4
 	github.com/letsencrypt/pebble/v2 v2.10.3
 	github.com/mholt/acmez/v3 v3.2.0

@@ -4,7 +4,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-held=' github.com/hashicorp/raft github.com/hashicorp/memberlist ' # ADR 0002 says why
+# ADR 0002 says why.
+held=' github.com/hashicorp/raft github.com/hashicorp/memberlist github.com/hashicorp/raft-boltdb/v2 '
+held+='github.com/urfave/cli/v3 go.yaml.in/yaml/v4 '
 
 # compare FILE NAME PINNED LATEST prints a line unless the pinned version is the latest.
 compare() {
@@ -24,12 +26,24 @@ compare() {
 
 latest_module() { (cd / && timeout 60 go list -m -f '{{.Version}}' "$1@latest" 2>/dev/null) || true; }
 
+# compare_module FILE MODULE PINNED is like compare, and also reports the next major version, which has a module path of its own.
+compare_module() {
+  local file=$1 name=$2 pinned=$3 next=$2/v2 latest
+  compare "$file" "$name" "$pinned" "$(latest_module "$name")"
+
+  [[ ! $name =~ ^(.+[/.]v)([0-9]+)$ ]] || next=${BASH_REMATCH[1]}$((BASH_REMATCH[2] + 1))
+  latest=$(latest_module "$next")
+
+  # Most modules have no next version. One with a hyphen is not released yet.
+  [[ -z $latest || $latest == *-* ]] || compare "$file" "$next" "$pinned" "$latest"
+}
+
 # A separate module that pins a tool lists that tool's module as indirect, so it is looked up by its command.
 modules() {
   local file name version
   for file in $(git ls-files '*go.mod'); do
     while read -r name version; do
-      compare "$file" "$name" "$version" "$(latest_module "$name")"
+      compare_module "$file" "$name" "$version"
     done < <(awk '$1 == "tool" { tool = $2 } /^\t/ && (!/indirect/ || index(tool, $1 "/") == 1) { print $1, $2 }' "$file")
   done
 }
@@ -39,7 +53,7 @@ pin() { sed -nE "s/^$2=([^ ]+).*/\1/p" "$1"; }
 
 go_tools() {
   compare go.mod Go "$(sed -nE 's/^go ([0-9]+\.[0-9]+).*/\1/p' go.mod)" "$(latest_module go)"
-  compare scripts/test.sh golangci-lint "$(pin scripts/test.sh linter)" "$(latest_module github.com/golangci/golangci-lint/v2)"
+  compare_module scripts/test.sh github.com/golangci/golangci-lint/v2 "$(pin scripts/test.sh linter)"
   compare scripts/test.sh govulncheck "$(pin scripts/test.sh govulncheck)" "$(latest_module golang.org/x/vuln)"
 }
 

@@ -41,7 +41,10 @@ type family struct {
 func TestMetricsPageListsEveryRegisteredMetric(t *testing.T) {
 	var all []family
 	synctest.Test(t, func(t *testing.T) {
-		withAgent(t, func(a *Agent) { all = families(t, a.registry) })
+		withAgent(t, func(a *Agent) {
+			synctest.Sleep(2 * time.Second) // Some metrics appear only after the first round of the agent's loops.
+			all = families(t, a.registry)
+		})
 	})
 	for _, f := range all {
 		if counts := strings.HasSuffix(f.name, "_total"); counts != (f.kind == "counter") {

@@ -70,6 +70,7 @@ var checkAccounts = map[string]account{
 	"engine *":              {code: api.WarnEngineUnhealthy},
 	"engine *, load":        {notice: "engine * load"},
 	"engine *, API":         {reason: "it is a test call, which only an examination makes; a lasting failure also stops the load reports"},
+	"driverFailure()":       {notice: "engine * load"},
 	"engine *, isolation":   {reason: setUpOnce},
 	"edge *":                {code: api.WarnEdgeUnreachable},
 	"edges()":               {code: api.WarnEdgeUnreachable},

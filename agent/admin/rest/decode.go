@@ -156,7 +156,7 @@ func syntaxProblem(b []byte, err error) error {
 		if half := leadingSurrogate.Find(b[min(int(e.ByteOffset), len(b)):]); half != nil {
 			return Malformed("the body has "+string(half)+", which is half of a surrogate pair", "send both halves, or the character itself")
 		}
-		err = e.Err
+		err = fmt.Errorf("near byte %d: %w", e.ByteOffset, e.Err)
 	}
 	return Malformed("the body is not JSON: "+excerpt.Of(err.Error(), 128), "")
 }

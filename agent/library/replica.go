@@ -402,7 +402,7 @@ func (r *replica) unregistered(err error) error {
 	}
 
 	// The folder is another node's. If it stayed on record, an empty one in its place would be taken for an unmounted disk.
-	err = fmt.Errorf("%w; if this machine is a clone and the folder is its own copy, delete the folder", err)
+	err = hint.With(err, "if this machine is a clone and the folder is its own copy, delete the folder")
 	return errors.Join(err, r.libs.remember(r.id, folder.Disk{}))
 }
 
@@ -495,8 +495,8 @@ func (r *replica) report(ctx context.Context) error {
 		// Most replicas of a large cluster briefly lack each new log file. Reporting that would cost two commands per replica and file.
 	lacksLogs := r.holdsLogs && is.Missing > 0 && now.Sub(r.loop.statusAt) < reportEvery
 	otherFolder := known == nil || string(known.Disk) != string(is.Disk) || known.Folder != is.Folder
-	urgent := otherFolder ||
-		(known.Problem != is.Problem || !slices.Equal(known.WarningList, is.WarningList)) && !onlyNumbers ||
+	otherProblems := known == nil || known.Problem != is.Problem || !slices.Equal(known.WarningList, is.WarningList)
+	urgent := otherFolder || otherProblems && !onlyNumbers ||
 		(known.Missing == 0) != (is.Missing == 0) && !lacksLogs ||
 		known.Complete > is.Complete // The cluster must stop counting on versions that the folder may no longer have.
 	if !urgent && (known.Complete >= is.Complete || now.Sub(r.loop.statusAt) < reportEvery) {

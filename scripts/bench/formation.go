@@ -266,7 +266,8 @@ func (s *scaling) largeTrial(ctx context.Context, c crowd, times *formTimes) err
 	times.restarted = append(times.restarted, restarted)
 
 	isLastOfUsher := c.agents != nil && len(times.restarted) == s.trials
-	if err != nil || math.IsInf(restarted, 1) || !isLastOfUsher || !s.runs("idle") {
+	hasRecovered := err == nil && !math.IsInf(restarted, 1)
+	if !hasRecovered || !isLastOfUsher || !s.runs("idle") {
 		return err
 	}
 	if times.idle, err = s.idleCosts(ctx, c.agents); err != nil { // The trials' times are still valid.

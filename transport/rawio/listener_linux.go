@@ -74,7 +74,8 @@ func (l *listener) Accept() (net.Conn, error) {
 func (l *listener) try(fd uintptr) (done bool) {
 	// The kernel creates a socket before it looks at the queue, so an accept that finds nothing costs several times as much as a poll.
 	isFirst := l.isFirst
-	if l.isFirst = false; isFirst && isQuiet(fd) {
+	l.isFirst = false
+	if isFirst && isQuiet(fd) {
 		return false
 	}
 

@@ -6,7 +6,7 @@
 // after a node is removed, and the CA on request.
 //
 //	every 500 ms: state, gossip, Raft --> the first step that is due --> one command or one Raft membership change
-//	a node's status changes, or a step succeeds --> the same at once, but only for Raft's members and voters
+//	a node's status changes, or a step succeeds --> the same at once, but only to reach three voters
 //
 // It takes one step at a time, each based on the current state, so a new leader can resume after any step.
 package autopilot
@@ -122,7 +122,7 @@ func Run(ctx context.Context, c Config) error {
 			recheck = time.After(pause)
 		}
 
-		steps = a.memberSteps
+		steps = a.urgentSteps
 		select {
 		case <-tick:
 			tick = cadence.Next(stepEvery)
@@ -140,16 +140,20 @@ func Run(ctx context.Context, c Config) error {
 // A step does the next piece of one job, and reports whether there was any.
 type step func(context.Context, fsm.View) (bool, error)
 
-// memberSteps returns the steps that also run between ticks. The others keep their pace, which limits the load from sweeps and gives
-// all nodes time to learn of a new key before the old one is removed.
-func (a *Autopilot) memberSteps(fsm.View) []step {
+// urgentSteps returns the steps that also run between ticks, which are those that let a new cluster survive a failure. The others
+// keep their pace, which limits the load from sweeps and gives all nodes time to learn of a new key before the old one is removed.
+func (a *Autopilot) urgentSteps(fsm.View) []step {
+	// While many agents join, every one of them is an event, and the leader is busy enough with admitting them.
+	if len(a.store.Status().Voters) >= 3 {
+		return nil
+	}
 	return []step{a.dropRemoved, a.addMembers, a.moveVoters}
 }
 
 // allSteps returns the steps of a tick, in order of priority.
 func (a *Autopilot) allSteps(view fsm.View) []step {
 	// Raising the level may need all that comes before it, because it needs a quorum and the report of every node.
-	steps := slices.Concat([]step{a.yieldIfUnreachable, a.fillFromStandby}, a.memberSteps(view), []step{a.copyDataKeys, a.raiseLevel})
+	steps := []step{a.yieldIfUnreachable, a.fillFromStandby, a.dropRemoved, a.addMembers, a.moveVoters, a.copyDataKeys, a.raiseLevel}
 	if view.FeatureLevel() >= fsm.StartLevel {
 		steps = append(steps, a.rotatePassKeys, a.rotateCookieKeys, a.replaceDataKey, a.keepAssertionKeys, a.replaceCA, a.mergeSeats,
 			a.sweepFiles, a.expireFiles, a.addLogLibrary)

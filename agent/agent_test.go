@@ -163,9 +163,8 @@ func TestNodeIsNotCountedAsLostForTheTimeBeforeItJoined(t *testing.T) {
 					Addr: "10.0.0.2:14747", KeyHash: make([]byte, 32),
 				}},
 			} {
-				if _, err := a.node.Propose(t.Context(), c); err != nil {
-					t.Fatal(err)
-				}
+				_, err := a.node.Propose(t.Context(), c)
+				testkit.OK(t, err)
 			}
 			if since, gone := lostSince(a.View(), a.nodes.Peer(other), started); gone && a.node.Now().Sub(since) > time.Minute {
 				t.Errorf("a node that just joined counts as lost for %v, want at most a minute", a.node.Now().Sub(since))

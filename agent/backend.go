@@ -272,8 +272,7 @@ func (b *backend) MoveSession(ctx context.Context, id string, m rpc.SessionMove)
 		open, err = b.door.MoveSession(ctx, sid, m.Among[0], ending.Moved)
 		out.To, out.WebSockets, out.Requests = m.Among[0], open.WebSockets, open.Requests
 	}
-	var stays *door.NotMovedError
-	if errors.As(err, &stays) {
+	if stays, ok := errors.AsType[*door.NotMovedError](err); ok {
 		err = &admin.SessionStaysError{Text: stays.Text, Gone: stays.Gone}
 	}
 	return out, err

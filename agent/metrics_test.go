@@ -72,9 +72,8 @@ func newNode(t *testing.T) (config.Config, Options) {
 		Stop:    config.Stop{Timeout: time.Second},
 	}
 	testkit.OK(t, builtin.WriteDemoDocuments(cfg.Engine.Documents, 1))
-	if _, err := setup.Init(t.Context(), cfg, "test", time.Now); err != nil {
-		t.Fatal(err)
-	}
+	_, err := setup.Init(t.Context(), cfg, "test", time.Now)
+	testkit.OK(t, err)
 	return cfg, Options{
 		Network: memnet.New().Host("n1", "10.0.0.1"), Log: zerolog.Nop(), Version: "test",
 		Machine:    func() Machine { return Machine{} },

@@ -41,8 +41,7 @@ func admitSession(ctx context.Context, v fsm.View, allocator *seats.Allocator, o
 	default:
 		err = allocator.Admit(ctx, wanted, o.Known)
 	}
-	var none *seats.Refusal
-	if errors.As(err, &none) {
+	if none, ok := errors.AsType[*seats.Refusal](err); ok {
 		return &session.NoSeat{Text: none.Text, Free: none.Free, Away: none.Unreachable, Cause: none.Cause}
 	}
 	return err

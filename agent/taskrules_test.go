@@ -122,9 +122,8 @@ func TestDryRunOfATaskRuleReportsEachEngine(t *testing.T) {
 	withRules(t, all, func(t *testing.T, a *Agent) {
 		node, engine := api.Ref{ID: a.ID()}, peer.MakeEngineID(a.ID(), "builtin")
 		task := fsm.Task{Name: "nightly", Document: "sales", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}
-		if _, err := a.running.Load().store.Apply(t.Context(), fsm.Proposal{Command: &fsm.PutTask{Task: task}}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := a.running.Load().store.Apply(t.Context(), fsm.Proposal{Command: &fsm.PutTask{Task: task}})
+		testkit.OK(t, err)
 		for _, c := range []struct {
 			name string
 			ask  api.RuleTest

@@ -74,9 +74,8 @@ func TestRestoreRejectsAuditRowsOutOfOrder(t *testing.T) {
 	s, err := f.Snapshot()
 	testkit.OK(t, err)
 	var b bytes.Buffer
-	if _, err := s.WriteTo(&b); err != nil {
-		t.Fatal(err)
-	}
+	_, err = s.WriteTo(&b)
+	testkit.OK(t, err)
 	if err := New(Options{}).Restore(&b); err == nil {
 		t.Fatal("Restore accepted audit rows out of order, want an error")
 	}

@@ -282,9 +282,8 @@ func TestSnapshotEncodingDoesNotChange(t *testing.T) {
 	s, err := r.f.Snapshot()
 	testkit.OK(t, err)
 	var b bytes.Buffer
-	if _, err := s.WriteTo(&b); err != nil {
-		t.Fatal(err)
-	}
+	_, err = s.WriteTo(&b)
+	testkit.OK(t, err)
 	path := filepath.Join("testdata", "snapshot.golden")
 	want, err := os.ReadFile(path)
 	testkit.OK(t, err)

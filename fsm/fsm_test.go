@@ -171,9 +171,8 @@ func restored(t *testing.T, f *FSM) *FSM {
 	s, err := f.Snapshot()
 	testkit.OK(t, err)
 	var b bytes.Buffer
-	if _, err := s.WriteTo(&b); err != nil {
-		t.Fatal(err)
-	}
+	_, err = s.WriteTo(&b)
+	testkit.OK(t, err)
 	g := New(Options{})
 	testkit.OK(t, g.Restore(&b))
 	return g
@@ -221,9 +220,8 @@ func TestDamagedSnapshotChangesNothing(t *testing.T) {
 	r := newReplica(t).init()
 	s, _ := r.f.Snapshot()
 	var b bytes.Buffer
-	if _, err := s.WriteTo(&b); err != nil {
-		t.Fatal(err)
-	}
+	_, err := s.WriteTo(&b)
+	testkit.OK(t, err)
 	before := r.f.View().Hash()
 	good := b.Bytes()
 	for i := range good {
@@ -340,9 +338,8 @@ func TestReplicasReachTheSameHash(t *testing.T) {
 		b, err := EncodeEntry(Entry{Now: StampOf(lead.now), Items: items})
 		testkit.OK(t, err)
 		for _, f := range append([]*FSM{lead.f}, others...) {
-			if _, err := f.Apply(b); err != nil {
-				t.Fatal(err)
-			}
+			_, err := f.Apply(b)
+			testkit.OK(t, err)
 		}
 		for i, f := range others {
 			if a, b := lead.f.View().Hash(), f.View().Hash(); a != b {
@@ -494,9 +491,8 @@ func TestLastChangeTracksEachGroupOfTables(t *testing.T) {
 	s, err := r.f.Snapshot()
 	testkit.OK(t, err)
 	var buf bytes.Buffer
-	if _, err := s.WriteTo(&buf); err != nil {
-		t.Fatal(err)
-	}
+	_, err = s.WriteTo(&buf)
+	testkit.OK(t, err)
 	g := New(Options{})
 	testkit.OK(t, g.Restore(&buf))
 	if v := g.View(); v.LastChange(InTasks) != v.Revision() {

@@ -597,9 +597,8 @@ func full(t *testing.T) []byte {
 	first.JoinToken.Uses = 2 * MaxNodes
 	r.ok(first, license(0, Term{Kind: SeatNamed, Count: 9}, Term{Kind: SeatDocument, Count: 1}, Term{Kind: CountNodes, Count: 9}),
 		take(1, "ann", ""))
-	if _, err := r.f.RecoverAlone(nodeID(1), StampOf(r.now), r.actor); err != nil {
-		t.Fatal(err)
-	}
+	_, err := r.f.RecoverAlone(nodeID(1), StampOf(r.now), r.actor)
+	testkit.OK(t, err)
 	txn, m := r.f.db.Txn(true), Meta{1, 1}
 	put := func(n int, table string, row func(name string) any) {
 		for i := count(txn, table); i < n; i++ {

@@ -147,9 +147,8 @@ func (r *recorder) cleaning() {
 func (r *recorder) restored() {
 	r.ok(&ReportCarrier{Node: nodeID(1), Library: r.f.View().Library("documents").ID(), Disk: diskID('5'), Folder: "/srv/usher/documents"})
 	last := r.f.View().Revision()
-	if _, err := r.f.RecoverAlone(nodeID(1), StampOf(r.now), Actor{}); err != nil {
-		r.t.Fatal(err)
-	}
+	_, err := r.f.RecoverAlone(nodeID(1), StampOf(r.now), Actor{})
+	testkit.OK(r.t, err)
 	s, err := r.f.Snapshot()
 	var b bytes.Buffer
 	if err == nil {

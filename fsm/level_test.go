@@ -123,9 +123,8 @@ func (r *recorder) snapshot(file string) {
 	s, err := r.f.Snapshot()
 	testkit.OK(r.t, err)
 	var b bytes.Buffer
-	if _, err := s.WriteTo(&b); err != nil {
-		r.t.Fatal(err)
-	}
+	_, err = s.WriteTo(&b)
+	testkit.OK(r.t, err)
 	r.files[file] = b.Bytes()
 	fmt.Fprintf(&r.log, "snapshot %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
 }
@@ -200,9 +199,7 @@ func (r *recorder) keep() {
 		if err == nil {
 			_, err = w.Write(b)
 		}
-		if err = errors.Join(err, w.Close()); err != nil {
-			r.t.Fatal(err)
-		}
+		testkit.OK(r.t, errors.Join(err, w.Close()))
 		writeGolden(r.t, filepath.Join(r.dir, file), packed.Bytes())
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -82,9 +83,7 @@ func TestOnlyNewContentDisplacesContent(t *testing.T) {
 		if size != was {
 			changes = append(changes, put("b", size))
 		}
-		if err := h.publish(changes...); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, h.publish(changes...))
 		truth[StampOf(h.now)] = changes[0]
 		after := h.sizes("a")
 		if !slices.Equal(after, h.sizes("b")) || slices.Contains(before, size) && !slices.Equal(after, before) {

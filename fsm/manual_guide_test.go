@@ -5,14 +5,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // The guide tells its readers to give each setting in its table to usher application set, unless the row has another command.
 func TestGuideForOtherProxiesGivesApplicationsOnlyTheirSettings(t *testing.T) {
 	guide, err := os.ReadFile("../docs/serve/from-nginx-or-haproxy.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 
 	// One row only says where some headers are accepted from.
 	named, checked := regexp.MustCompile("(from )?`([a-z_]+\\.[a-z_]+)[`=]"), 0

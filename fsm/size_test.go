@@ -96,9 +96,8 @@ func snapshotOf(t testing.TB, f *FSM) []byte {
 	s, err := f.Snapshot()
 	testkit.OK(t, err)
 	var buf bytes.Buffer
-	if _, err := s.WriteTo(&buf); err != nil {
-		t.Fatal(err)
-	}
+	_, err = s.WriteTo(&buf)
+	testkit.OK(t, err)
 	return buf.Bytes()
 }
 
@@ -210,9 +209,8 @@ func TestStartingASnapshotDoesNotCopyRows(t *testing.T) {
 func BenchmarkSnapshot(b *testing.B) {
 	f := filled(b, 100_000)
 	for b.Loop() {
-		if _, err := f.Snapshot(); err != nil {
-			b.Fatal(err)
-		}
+		_, err := f.Snapshot()
+		testkit.OK(b, err)
 	}
 }
 
@@ -220,9 +218,8 @@ func BenchmarkPersist(b *testing.B) {
 	s, err := filled(b, 100_000).Snapshot()
 	testkit.OK(b, err)
 	for b.Loop() {
-		if _, err := s.WriteTo(io.Discard); err != nil {
-			b.Fatal(err)
-		}
+		_, err := s.WriteTo(io.Discard)
+		testkit.OK(b, err)
 	}
 }
 
@@ -232,9 +229,8 @@ func BenchmarkRestore(b *testing.B) {
 			s, err := filled(b, rows).Snapshot()
 			testkit.OK(b, err)
 			var buf bytes.Buffer
-			if _, err := s.WriteTo(&buf); err != nil {
-				b.Fatal(err)
-			}
+			_, err = s.WriteTo(&buf)
+			testkit.OK(b, err)
 			for b.Loop() {
 				testkit.OK(b, New(Options{}).Restore(bytes.NewReader(buf.Bytes())))
 			}

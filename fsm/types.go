@@ -151,8 +151,8 @@ func (e *Error) Error() string { return Reword(e.Message) }
 
 // IsCode reports whether err is a rejection with the given code.
 func IsCode(err error, c Code) bool {
-	var e *Error
-	return errors.As(err, &e) && e.Code == c
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Code == c
 }
 
 func refuse(c Code, format string, args ...any) *Error {

@@ -124,9 +124,8 @@ func compareVersions(t *testing.T, binary string, start []byte, script []string)
 		case stepBack:
 			f = original
 		default:
-			if entry, err = hex.DecodeString(step); err != nil {
-				t.Fatal(err)
-			}
+			entry, err = hex.DecodeString(step)
+			testkit.OK(t, err)
 			results, err := f.Apply(entry)
 			testkit.OK(t, err)
 			for _, r := range results {

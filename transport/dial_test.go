@@ -181,8 +181,7 @@ func TestSilentNodeIsDialedWithBackoff(t *testing.T) {
 		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(10 * time.Millisecond) {
 			at := time.Now()
 			_, err := a.Dial(within(t, time.Second), silent, transport.ProtoSession)
-			var ne net.Error
-			if !errors.As(err, &ne) || !ne.Timeout() {
+			if ne, ok := errors.AsType[net.Error](err); !ok || !ne.Timeout() {
 				t.Fatalf("Dial to a silent node = %v, want a timeout", err)
 			}
 			if time.Since(at) == 0 {

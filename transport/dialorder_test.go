@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestDialsStartByUrgencyWithinTheLimits(t *testing.T) {
@@ -72,9 +74,8 @@ func TestHangingDialsToAnotherSiteDoNotDelayDialsWithinSite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var o dialOrder
 		for range maxDistant {
-			if _, err := o.await(t.Context(), distant, "hung"); err != nil {
-				t.Fatal(err)
-			}
+			_, err := o.await(t.Context(), distant, "hung")
+			testkit.OK(t, err)
 		}
 		if took := dialForASecondEach(t, &o, nearby, maxSameAddress+maxNearby); took != time.Second {
 			t.Errorf("dials of a second each took %s, want 1s", took)

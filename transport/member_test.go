@@ -86,9 +86,8 @@ func TestPortAcceptsOnlyAllowedNetworks(t *testing.T) {
 		open, err := b.Dial(t.Context(), transport.Target{ID: nodeID('a'), Addr: "10.0.0.1:14747"}, transport.ProtoAPI)
 		testkit.OK(t, err)
 		defer open.Close()
-		if _, err := quiet.Accept(); err != nil {
-			t.Fatal(err)
-		}
+		_, err = quiet.Accept()
+		testkit.OK(t, err)
 		dial := func() error {
 			c, err := b.Dial(t.Context(), transport.Target{ID: nodeID('a'), Addr: "10.0.0.1:14747"}, transport.ProtoRaft)
 			if err == nil {

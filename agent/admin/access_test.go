@@ -319,9 +319,8 @@ func testRestrictedApplicationWithoutGrantsCausesAWarning(t *testing.T) {
 	grant := func(application string) {
 		t.Helper()
 		spec := api.GrantSpec{Application: application, Document: "*", To: []string{"signed-in"}}
-		if _, err := c.PutGrant(ctx, "all-"+application, spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.PutGrant(ctx, "all-"+application, spec)
+		testkit.OK(t, err)
 	}
 	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	s, err := c.SetSetting(ctx, "sign_in.access", "granted")

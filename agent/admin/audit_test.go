@@ -25,9 +25,8 @@ func (r *testCluster) renames(actor string, n int) {
 		r.tr.Advance(time.Minute)
 		p := fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorToken, ID: actor, Via: n1}, Known: r.tr.FSM.View().Revision(),
 			Command: &fsm.RenameCluster{Name: fmt.Sprintf("%s-%d", actor, i)}}
-		if _, err := r.tr.Apply(p); err != nil {
-			r.t.Fatal(err)
-		}
+		_, err := r.tr.Apply(p)
+		testkit.OK(r.t, err)
 	}
 }
 
@@ -37,9 +36,8 @@ func (tr *sharedState) replica(t *testing.T) *fsm.FSM {
 	s, err := tr.FSM.Snapshot()
 	testkit.OK(t, err)
 	var b bytes.Buffer
-	if _, err := s.WriteTo(&b); err != nil {
-		t.Fatal(err)
-	}
+	_, err = s.WriteTo(&b)
+	testkit.OK(t, err)
 	f := fsm.New(fsm.Options{})
 	testkit.OK(t, f.Restore(&b))
 	return f
@@ -78,9 +76,8 @@ func testAuditFiltersByActorActionTargetAndTime(t *testing.T) {
 	r.renames("ada", 3)
 	r.renames("bob", 2)
 	c := r.client(n1, r.tok.Admin)
-	if _, err := c.UpdateNode(context.Background(), "beta", api.NodeUpdate{Weight: new(50)}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.UpdateNode(context.Background(), "beta", api.NodeUpdate{Weight: new(50)})
+	testkit.OK(t, err)
 	now := r.tr.Now()
 	for name, tt := range map[string]struct {
 		f    api.AuditFilter

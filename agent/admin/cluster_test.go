@@ -87,8 +87,7 @@ func testNodeIsDrainedActivatedMadeCentralAndRemoved(t *testing.T) {
 		t.Errorf("the backend's RemoveNode got force = %v, want [true]", got)
 	}
 	_, err = c.Node(ctx, string(n2))
-	var p *api.Problem
-	if !errors.As(err, &p) || p.Code != api.CodeRemoved {
+	if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodeRemoved {
 		t.Errorf("Node after its removal = %v, want the problem removed", err)
 	}
 }

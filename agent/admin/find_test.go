@@ -328,9 +328,8 @@ func testSeatHistoryAndDeniedUsersAreListed(t *testing.T) {
 		if i == 3 {
 			r.tr.Advance(24 * time.Hour)
 		}
-		if _, err := c.AssignSeat(t.Context(), s); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.AssignSeat(t.Context(), s)
+		testkit.OK(t, err)
 	}
 	v := r.client(n1, r.tok.Viewer)
 	days, err := v.SeatDays(t.Context())

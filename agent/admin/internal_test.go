@@ -89,8 +89,7 @@ func testLeaderRejectsMalformedForwardedCommands(t *testing.T) {
 	for _, n := range []int{0, fsm.MaxEntryItems + 1} {
 		err := r.node[n2].f.Call(context.Background(), n1, "POST", "/v1/internal/apply",
 			&rpc.ApplyRequest{Items: make([]rpc.ApplyItem, n)}, new(rpc.ApplyAnswer))
-		var p *api.Problem
-		if !errors.As(err, &p) || p.Status != 400 {
+		if p, ok := errors.AsType[*api.Problem](err); !ok || p.Status != 400 {
 			t.Errorf("applying %d items = %v, want status 400", n, err)
 		}
 	}
@@ -258,8 +257,7 @@ func TestSlowForwardedCommandDoesNotBlockOthers(t *testing.T) {
 		if n := calls(); n != 1 {
 			t.Errorf("%d calls are open before CallPatience, want 1", n)
 		}
-		time.Sleep(rpc.CallPatience)
-		synctest.Wait()
+		synctest.Sleep(rpc.CallPatience)
 		// The quick command has been sent in a second call, which has returned.
 		if n := calls(); n != 1 || r.requests(n1, "POST /v1/internal/apply") != 1 {
 			t.Errorf("%d calls are open after %v, want only the slow one, and one finished", n, time.Since(began))
@@ -267,8 +265,7 @@ func TestSlowForwardedCommandDoesNotBlockOthers(t *testing.T) {
 		// The leader holds all of these commands, so each keeps a call open, up to MaxCalls.
 		for id := byte(1); id <= rpc.MaxCalls+1; id++ {
 			apply(id)
-			time.Sleep(2 * rpc.CallPatience)
-			synctest.Wait()
+			synctest.Sleep(2 * rpc.CallPatience)
 			if n, want := calls(), min(int(id)+1, rpc.MaxCalls); n != want {
 				t.Errorf("%d calls are open, want %d", n, want)
 			}
@@ -299,9 +296,8 @@ func TestForwardingDistinguishesUnsentFromUnknownOutcome(t *testing.T) {
 			t.Errorf("Apply with a refused connection = %v, want NotSentError", err)
 		}
 		r.start(r.node[n1])
-		if _, err := apply(context.Background(), 2); err != nil {
-			t.Fatal(err)
-		}
+		_, err := apply(context.Background(), 2)
+		testkit.OK(t, err)
 		// If the leader dies while applying the command, the outcome is unknown.
 		r.node[n1].b.onApply = func(fsm.Proposal) error {
 			r.net.Reset(r.node[n1].host)
@@ -325,9 +321,8 @@ func TestForwardingDistinguishesUnsentFromUnknownOutcome(t *testing.T) {
 		}
 		r.net.HealAll()
 		// If it drops the packets of an established connection, the command is sent but the outcome is unknown.
-		if _, err := apply(context.Background(), 5); err != nil {
-			t.Fatal(err)
-		}
+		_, err = apply(context.Background(), 5)
+		testkit.OK(t, err)
 		r.net.Cut(r.node[n1].host, r.node[n2].host)
 		ctx2, cancel2 := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel2()
@@ -377,8 +372,7 @@ func TestCanceledCommandIsNeverSent(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		_, err := r.node[n2].f.Apply(ctx, n1, localRun(77))
-		var not *consensus.NotSentError
-		if !errors.As(err, &not) {
+		if _, ok := errors.AsType[*consensus.NotSentError](err); !ok {
 			t.Errorf("Apply canceled in the queue = %v, want NotSentError", err)
 		}
 		close(hold)

@@ -160,9 +160,8 @@ func (r *testCluster) seedLibrary() {
 		return r.tr.Apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: publish})
 	}
 	change := fsm.FileChange{Path: "2030/jan.csv", Content: sum, Size: size, Changed: fsm.StampOf(statetest.Epoch())}
-	if _, err := f.Publish(context.Background(), id, []fsm.FileChange{change}, commit, nil); err != nil {
-		r.t.Fatal(err)
-	}
+	_, err = f.Publish(context.Background(), id, []fsm.FileChange{change}, commit, nil)
+	testkit.OK(r.t, err)
 }
 
 // seedApp deploys the app sales, and returns the revision of the deployment.
@@ -281,8 +280,7 @@ func testInvalidFileChangesAreRejected(t *testing.T) {
 	for _, tt := range tests {
 		runStep(t, tt.name, func(t *testing.T) {
 			_, err := c.ChangeFiles(context.Background(), "sales", []api.FileChange{tt.change}, nil)
-			var p *api.Problem
-			if !errors.As(err, &p) || !strings.Contains(p.Detail, tt.want) {
+			if p, ok := errors.AsType[*api.Problem](err); !ok || !strings.Contains(p.Detail, tt.want) {
 				t.Errorf("ChangeFiles = %v, want %q", err, tt.want)
 			}
 		})
@@ -315,8 +313,8 @@ func testScopedAuthorSeesAndChangesOnlyItsFiles(t *testing.T) {
 }
 
 func isDenied(err error) bool {
-	var p *api.Problem
-	return errors.As(err, &p) && p.Code == api.CodeDenied
+	p, ok := errors.AsType[*api.Problem](err)
+	return ok && p.Code == api.CodeDenied
 }
 
 func TestUploadFailsWithAdviceBeforeSendingTheBody(t *testing.T) {
@@ -338,8 +336,7 @@ func TestUploadFailsWithAdviceBeforeSendingTheBody(t *testing.T) {
 			r.files(n1).err = tt.err
 			body := strings.NewReader(strings.Repeat("x", 2<<20))
 			_, err := r.client(n1, r.tok.Admin).Upload(context.Background(), "sales", body, body.Size())
-			var p *api.Problem
-			if !errors.As(err, &p) || p.Code != tt.code || !strings.Contains(p.Detail, tt.says) || !strings.Contains(p.Next, tt.next) {
+			if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != tt.code || !strings.Contains(p.Detail, tt.says) || !strings.Contains(p.Next, tt.next) {
 				t.Errorf("Upload = %v (%+v), want %s with %q and the next step %q", err, p, tt.code, tt.says, tt.next)
 			}
 			if body.Len() != int(body.Size()) {
@@ -391,9 +388,8 @@ func testListOfMissingFilesKeepsAllVersionsOfAFileOnOnePage(t *testing.T) {
 	for _, path := range []string{"a.csv", "b.csv", "c.csv", "a.csv"} {
 		up, err := c.Upload(ctx, "sales", strings.NewReader(path+strings.Repeat("x", len(files.bytes))), -1)
 		testkit.OK(t, err)
-		if _, err := c.ChangeFiles(ctx, "sales", []api.FileChange{{Path: path, Content: up.Content, Size: up.Size}}, nil); err != nil {
-			t.Fatal(err)
-		}
+		_, err = c.ChangeFiles(ctx, "sales", []api.FileChange{{Path: path, Content: up.Content, Size: up.Size}}, nil)
+		testkit.OK(t, err)
 	}
 	for id, b := range files.bytes {
 		if b[0] == 'a' && b[1] == '.' || b[0] == 'c' {
@@ -446,9 +442,8 @@ func testAdminCanConfirmALibraryFolderAndDeleteOldFileVersions(t *testing.T) {
 	if err := c.ConfirmFolder(ctx, "sales", api.ConfirmSpec{}); err != nil || !slices.Equal(r.files(n1).confirmed, []string{"sales"}) {
 		t.Errorf("ConfirmFolder = %v and confirmed %v, want sales", err, r.files(n1).confirmed)
 	}
-	if _, err := c.ChangeFiles(ctx, "sales", []api.FileChange{{Path: "2030/jan.csv", Delete: true}}, nil); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.ChangeFiles(ctx, "sales", []api.FileChange{{Path: "2030/jan.csv", Delete: true}}, nil)
+	testkit.OK(t, err)
 	r.tr.Advance(2 * time.Hour)
 	for _, tt := range []struct {
 		name string
@@ -496,12 +491,10 @@ func testBrowseListsAndSearchesFolders(t *testing.T) {
 	for _, path := range []string{"2030/feb.csv", "2030/q1/all.csv", "2030-old.csv", "readme.txt", "2031/jan.csv"} {
 		changes = append(changes, api.FileChange{Path: path, From: "2030/jan.csv"})
 	}
-	if _, err := c.ChangeFiles(t.Context(), "sales", changes, nil); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.ChangeFiles(t.Context(), "sales", []api.FileChange{{Path: "readme.txt", Delete: true}}, nil); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.ChangeFiles(t.Context(), "sales", changes, nil)
+	testkit.OK(t, err)
+	_, err = c.ChangeFiles(t.Context(), "sales", []api.FileChange{{Path: "readme.txt", Delete: true}}, nil)
+	testkit.OK(t, err)
 	for _, b := range []struct {
 		folder string
 		opts   []api.Option

@@ -30,8 +30,7 @@ func (r *testCluster) mustApply(text string) api.LicenseChange {
 }
 
 func problemCode(err error) api.Code {
-	var p *api.Problem
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*api.Problem](err); ok {
 		return p.Code
 	}
 	return ""
@@ -99,9 +98,8 @@ func testOnlyLicenseManagersSeeTheControlNumber(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	c := r.client(n1, r.tok.Admin)
-	if _, err := c.ApplyLicense(ctx, api.LicenseSpec{Text: "NAMED_CALS;2", Control: "hunter2"}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.ApplyLicense(ctx, api.LicenseSpec{Text: "NAMED_CALS;2", Control: "hunter2"})
+	testkit.OK(t, err)
 	for token, want := range map[string]string{
 		r.tok.Admin: "hunter2", r.token(fsm.RoleLicense, nil, nil): "hunter2", r.tok.Viewer: "", r.tok.Operator: "",
 	} {
@@ -214,8 +212,7 @@ func TestEdgeNodeRefusesToApplyALicense(t *testing.T) {
 func testEdgeNodeRefusesToApplyALicense(t *testing.T) {
 	r := newTestCluster(t)
 	_, err := r.client(n3, r.tok.Admin).ApplyLicense(t.Context(), api.LicenseSpec{Text: "NAMED_CALS;2"})
-	var p *api.Problem
-	if !errors.As(err, &p) || !strings.Contains(p.Next, "apply it on a node that is not an edge node") {
+	if p, ok := errors.AsType[*api.Problem](err); !ok || !strings.Contains(p.Next, "apply it on a node that is not an edge node") {
 		t.Errorf("ApplyLicense on an edge node = %v, want the advice to use another node", err)
 	}
 }

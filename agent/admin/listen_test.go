@@ -33,9 +33,8 @@ func (r *testCluster) raw(text string) net.Conn {
 	if text == "" { // Skip the write, because even an empty one fails if the server has already closed the connection.
 		return c
 	}
-	if _, err := io.WriteString(c, text); err != nil {
-		r.t.Fatal(err)
-	}
+	_, err = io.WriteString(c, text)
+	testkit.OK(r.t, err)
 	return c
 }
 
@@ -162,9 +161,8 @@ func TestUnauthenticatedConnectionsStayOpenBelowTheLimit(t *testing.T) {
 			r.raw("").Close()
 			synctest.Wait()
 		}
-		if _, err := io.WriteString(old, health); err != nil {
-			t.Fatal(err)
-		}
+		_, err := io.WriteString(old, health)
+		testkit.OK(t, err)
 		if _, err := http.ReadResponse(bufio.NewReader(old), nil); err != nil {
 			t.Errorf("a request on an old unauthenticated connection = %v, want a response while there is room", err)
 		}

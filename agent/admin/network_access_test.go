@@ -144,9 +144,8 @@ func (r *testCluster) ask(t *testing.T, line, head string) *http.Response {
 	if !strings.Contains(head, "Host: ") {
 		head = "Host: localhost\r\n" + head
 	}
-	if _, err := io.WriteString(c, line+" HTTP/1.1\r\n"+head+"\r\n"); err != nil {
-		t.Fatal(err)
-	}
+	_, err = io.WriteString(c, line+" HTTP/1.1\r\n"+head+"\r\n")
+	testkit.OK(t, err)
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	testkit.OK(t, err)
 	resp.Body.Close()

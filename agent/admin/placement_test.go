@@ -69,9 +69,8 @@ func testApplicationIsCreatedValidatedAndRemoved(t *testing.T) {
 			spec.RequestHeaders, spec.Settings = nil, map[string]string{
 				"engine.identity": c2.identity, "engine.identity_name": `{domain}\{name}`, "engine.identity_domains": "corp.example=CORP",
 			}
-			if _, err := c.PutApplication(ctx, "bi", spec); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.PutApplication(ctx, "bi", spec)
+			testkit.OK(t, err)
 		}
 		u, err := c.AssertedUser(ctx, c2.application, c2.user)
 		if err != nil || u.Name != c2.name || (u.Problem == "") != (c2.problem == "") || !strings.Contains(u.Problem, c2.problem) {
@@ -166,9 +165,8 @@ func testRuleDryRunReportsAllowedEngines(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Viewer)
-	if _, err := r.client(n1, r.tok.Admin).PutRule(ctx, "stored", api.RuleSpec{Resource: "Finance*", Condition: "true"}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := r.client(n1, r.tok.Admin).PutRule(ctx, "stored", api.RuleSpec{Resource: "Finance*", Condition: "true"})
+	testkit.OK(t, err)
 	got, err := c.TestRule(ctx, api.RuleTest{Name: "stored", RouteQuery: api.RouteQuery{Document: "Sales", User: "ada"}})
 	testkit.OK(t, err)
 	asked := r.node[n1].b.tested
@@ -206,9 +204,8 @@ func testRuleDryRunAcceptsTaskRules(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	batch := api.RuleSpec{Action: api.RuleRuns, Resource: "nightly*", Condition: "true"}
-	if _, err := r.client(n1, r.tok.Admin).PutRule(ctx, "batch", batch); err != nil {
-		t.Fatal(err)
-	}
+	_, err := r.client(n1, r.tok.Admin).PutRule(ctx, "batch", batch)
+	testkit.OK(t, err)
 	for name, c := range map[string]struct{ ask, want api.RuleTest }{
 		"stored": {
 			api.RuleTest{Name: "batch", Task: "nightly"},
@@ -306,15 +303,13 @@ func testRouteExplanationRefusesClientOutsideAllowedNetworks(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Admin)
-	if _, err := c.SetSetting(ctx, "door.allow_networks", "192.0.2.0/24,10.0.0.0/8"); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.SetSetting(ctx, "door.allow_networks", "192.0.2.0/24,10.0.0.0/8")
+	testkit.OK(t, err)
 	spec := api.ApplicationSpec{
 		Hosts: []string{"bi.example"}, Engines: []string{"built*"}, Settings: map[string]string{"door.allow_networks": ""},
 	}
-	if _, err := c.PutApplication(ctx, "bi", spec); err != nil {
-		t.Fatal(err)
-	}
+	_, err = c.PutApplication(ctx, "bi", spec)
+	testkit.OK(t, err)
 	for _, k := range []struct {
 		application, client string
 		refused             bool

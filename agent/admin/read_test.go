@@ -193,8 +193,7 @@ func TestBlockingQueryFailsAtOnceWhenTheServerStops(t *testing.T) {
 		began := time.Now()
 		r.node[n1].stop()
 		err := <-done
-		var p *api.Problem
-		if !errors.As(err, &p) || p.Code != api.CodeClosing || time.Since(began) > time.Second {
+		if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodeClosing || time.Since(began) > time.Second {
 			t.Errorf("the query returned %v after the stop with %v, want the problem closing within a second", time.Since(began), err)
 		}
 	})
@@ -285,17 +284,14 @@ func testSettingHistoryIsPagedNewestFirst(t *testing.T) {
 	c := r.client(n1, r.tok.Admin)
 	ctx := context.Background()
 	for _, v := range []string{"warn", "debug", "error", "info"} {
-		if _, err := c.SetSetting(ctx, "log.level", v); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.SetSetting(ctx, "log.level", v)
+		testkit.OK(t, err)
 	}
 	two := map[string]string{"door.show_node": "true", "log.level": "warn"}
-	if _, err := c.ImportSettings(ctx, api.Settings{Settings: two}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.SetSetting(ctx, "door.show_node", "false"); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.ImportSettings(ctx, api.Settings{Settings: two})
+	testkit.OK(t, err)
+	_, err = c.SetSetting(ctx, "door.show_node", "false")
+	testkit.OK(t, err)
 	var details []string
 	cursor := ""
 	for {

@@ -190,9 +190,8 @@ func TestScopedTokenMayKeepButNotAddTriggersOnTasksOutsideItsScope(t *testing.T)
 		r := newTestCluster(t)
 		r.tr.failedRun(t, "load")
 		spec := api.TaskSpec{Document: "sales", Triggers: []string{"after load"}}
-		if _, err := r.local(n1).PutTask(t.Context(), "own", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err := r.local(n1).PutTask(t.Context(), "own", spec)
+		testkit.OK(t, err)
 		c := r.client(n2, r.token(fsm.RoleScheduler, []string{"sales"}, nil))
 		for _, tt := range []struct {
 			task, trigger string

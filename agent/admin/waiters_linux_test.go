@@ -76,21 +76,16 @@ func (k *clientCrowd) send(n int, target string) (fds []int) {
 	request := []byte("GET " + target + " HTTP/1.1\r\nHost: localhost\r\nUser-Agent: usher\r\nAccept: application/json\r\n\r\n")
 	for range n {
 		fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-		if err != nil {
-			k.Fatal(err)
-		}
+		testkit.OK(k, err)
 		k.fds = append(k.fds, fd)
 		fds = append(fds, fd)
 		err = unix.Connect(fd, &k.addr)
 		for errors.Is(err, unix.EINTR) || errors.Is(err, unix.EAGAIN) {
 			err = unix.Connect(fd, &k.addr)
 		}
-		if err != nil {
-			k.Fatal(err)
-		}
-		if _, err := unix.Write(fd, request); err != nil {
-			k.Fatal(err)
-		}
+		testkit.OK(k, err)
+		_, err = unix.Write(fd, request)
+		testkit.OK(k, err)
 	}
 	return fds
 }
@@ -105,9 +100,7 @@ func (k *clientCrowd) read(fd int) string {
 			k.Fatal(err)
 		} else if n > 0 {
 			n, err := unix.Read(fd, b)
-			if err != nil {
-				k.Fatal(err)
-			}
+			testkit.OK(k, err)
 			return string(b[:n])
 		}
 	}

@@ -63,12 +63,10 @@ func testFailedRunsAreWarnings(t *testing.T) {
 		w.Object != (api.WarningObject{Kind: "task", Name: "load"}) {
 		t.Errorf("after a failure the warning is %+v, in Status: %v; want an unacknowledged event with its reason, in Status", w, told)
 	}
-	if _, err := c.AcknowledgeWarning(t.Context(), api.AcknowledgeWarning{ID: "task_failed/load", Note: "known"}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.AcknowledgeWarning(t.Context(), api.AcknowledgeWarning{ID: "task_failed/load"}); err != nil {
-		t.Fatal(err)
-	}
+	_, err = c.AcknowledgeWarning(t.Context(), api.AcknowledgeWarning{ID: "task_failed/load", Note: "known"})
+	testkit.OK(t, err)
+	_, err = c.AcknowledgeWarning(t.Context(), api.AcknowledgeWarning{ID: "task_failed/load"})
+	testkit.OK(t, err)
 	if w, told := warned(); told || w.Acknowledged == nil || w.Acknowledged.Note != "known" {
 		t.Errorf("after acknowledging the warning is %+v, in Status: %v; want the first note, and not in Status", w, told)
 	}
@@ -207,8 +205,7 @@ func testSilenceEndsAMinuteAfterWarningIsResolved(t *testing.T) {
 	go r.node[n1].s.EndSilences(t.Context(), func(_ context.Context, cmd fsm.Command) (fsm.Result, error) { return r.tr.Must(t, cmd), nil })
 	over := func(after time.Duration) bool {
 		r.tr.Advance(after)
-		time.Sleep(time.Minute) // Let the loop that ends silences check several times. The cluster's clock stands still meanwhile.
-		synctest.Wait()
+		synctest.Sleep(time.Minute) // Let the loop that ends silences check several times. The cluster's clock stands still meanwhile.
 		return len(r.tr.FSM.View().Silences()) == 0
 	}
 	if over(0) || over(time.Hour) {

@@ -127,8 +127,7 @@ func testEtagInTheBodyWorksInIfMatch(t *testing.T) {
 		t.Fatalf("UpdateNode with the current etag = %+v, %v; want weight 50", n, err)
 	}
 	_, err = c.UpdateNode(context.Background(), "beta", api.NodeUpdate{Weight: &weight}, api.IfMatch("1"))
-	var p *api.Problem
-	if !errors.As(err, &p) || p.Code != api.CodePrecondition || p.Status != 412 {
+	if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodePrecondition || p.Status != 412 {
 		t.Errorf("UpdateNode with an outdated etag = %v, want 412", err)
 	}
 }
@@ -185,8 +184,7 @@ func testCreatingATokenTwiceWithOneIdempotencyKeyIsAConflict(t *testing.T) {
 		t.Errorf("Whoami with the new token = %v, want success", err)
 	}
 	_, err = c.CreateToken(ctx, api.TokenSpec{Name: "bot", Role: "viewer"}, api.Idempotent("bot"))
-	var p *api.Problem
-	if !errors.As(err, &p) || p.Code != api.CodeConflict {
+	if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodeConflict {
 		t.Errorf("a repeated CreateToken = %v, want the problem conflict", err)
 	}
 	list, err := c.Tokens(ctx)
@@ -289,9 +287,8 @@ func testCommandsRecordWhoSentThemAndWhere(t *testing.T) {
 		return nil
 	}
 	for _, c := range []*api.Client{r.client(n1, r.tok.Admin), r.client(n2, r.tok.Admin), r.local(n1), r.local(n2)} {
-		if _, err := c.RenameCluster(ctx, "other"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.RenameCluster(ctx, "other")
+		testkit.OK(t, err)
 	}
 	want := []fsm.Actor{
 		{Kind: fsm.ActorToken, ID: statetest.TokenID(r.tok.Admin), Via: n1, From: r.hub.IP()},

@@ -41,7 +41,7 @@ type AccessFilter struct {
 // Accesses lists sign-ins, opened documents, denied requests and endings at all doors, newest first. List.Missing names the nodes
 // that did not respond. A page may be empty even though another page follows.
 func (c *Client) Accesses(ctx context.Context, f AccessFilter, opts ...Option) (List[Access], error) {
-	return get[List[Access]](ctx, c, "/v1/audit/access", append(opts[:len(opts):len(opts)],
+	return c.get[List[Access]](ctx, "/v1/audit/access", append(opts[:len(opts):len(opts)],
 		param("since", f.Since), param("until", f.Until), param("kind", f.Kind), param("user", f.User), param("document", f.Document)))
 }
 

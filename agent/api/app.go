@@ -216,17 +216,17 @@ func appPath(name string) string { return "/v1/apps/" + segment(name) }
 
 // Apps lists the apps and their engines.
 func (c *Client) Apps(ctx context.Context, opts ...Option) (Apps, error) {
-	return get[Apps](ctx, c, "/v1/apps", opts)
+	return c.get[Apps](ctx, "/v1/apps", opts)
 }
 
 // App returns one app.
 func (c *Client) App(ctx context.Context, name string, opts ...Option) (App, error) {
-	return get[App](ctx, c, appPath(name), opts)
+	return c.get[App](ctx, appPath(name), opts)
 }
 
 // AppLog returns the last lines of an app's output on all nodes, oldest first. The option Page sets the number of lines.
 func (c *Client) AppLog(ctx context.Context, name string, opts ...Option) (List[DocumentLine], error) {
-	return get[List[DocumentLine]](ctx, c, appPath(name)+"/log", opts)
+	return c.get[List[DocumentLine]](ctx, appPath(name)+"/log", opts)
 }
 
 // DeployApp makes files the whole content of an app's folder, atomically. Their paths are relative to that folder, and their content
@@ -303,21 +303,21 @@ func (c *Client) UndoFailedDeployment(ctx context.Context, name string) bool {
 // TryApp starts a deployment on every node that runs an engine for apps, and replaces the app's processes where that succeeds. It
 // returns immediately. Repeat it with the same spec until no trial is waiting or starting.
 func (c *Client) TryApp(ctx context.Context, name string, s TrialSpec) (List[Trial], error) {
-	return exchange[List[Trial]](ctx, c, http.MethodPost, appPath(name)+"/trial", s, nil)
+	return c.exchange[List[Trial]](ctx, http.MethodPost, appPath(name)+"/trial", s, nil)
 }
 
 // AppSecrets lists an app's secrets, sorted by name.
 func (c *Client) AppSecrets(ctx context.Context, app string, opts ...Option) (List[Secret], error) {
-	return get[List[Secret]](ctx, c, appPath(app)+"/secrets", opts)
+	return c.get[List[Secret]](ctx, appPath(app)+"/secrets", opts)
 }
 
 // PutAppSecret sets an environment variable of an app to at most fsm.MaxSecretBytes. Line breaks need feature level 15.
 func (c *Client) PutAppSecret(ctx context.Context, app, name, value string, opts ...Option) (Secret, error) {
-	return exchange[Secret](ctx, c, http.MethodPut, appPath(app)+"/secrets/"+segment(name), SecretValue{value}, opts)
+	return c.exchange[Secret](ctx, http.MethodPut, appPath(app)+"/secrets/"+segment(name), SecretValue{value}, opts)
 }
 
 // RemoveAppSecret deletes one of an app's secrets.
 func (c *Client) RemoveAppSecret(ctx context.Context, app, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, appPath(app)+"/secrets/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, appPath(app)+"/secrets/"+segment(name), nil, opts)
 	return err
 }

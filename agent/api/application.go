@@ -102,7 +102,7 @@ func (c *Client) ApplicationStatus(ctx context.Context, opts ...Option) (List[Ap
 
 // ApplicationAccess is like ApplicationStatus, but also says who can open each application.
 func (c *Client) ApplicationAccess(ctx context.Context, opts ...Option) (List[ApplicationStatus], error) {
-	return get[List[ApplicationStatus]](ctx, c, "/v1/application-status", opts)
+	return c.get[List[ApplicationStatus]](ctx, "/v1/application-status", opts)
 }
 
 // AssertedUser describes how a user is identified to the engines of an application.
@@ -117,27 +117,27 @@ type AssertedUser struct {
 
 // Applications lists all applications except the default one, sorted by name.
 func (c *Client) Applications(ctx context.Context, opts ...Option) (List[Application], error) {
-	return get[List[Application]](ctx, c, "/v1/applications", opts)
+	return c.get[List[Application]](ctx, "/v1/applications", opts)
 }
 
 // Application returns one application.
 func (c *Client) Application(ctx context.Context, name string, opts ...Option) (Application, error) {
-	return get[Application](ctx, c, "/v1/applications/"+segment(name), opts)
+	return c.get[Application](ctx, "/v1/applications/"+segment(name), opts)
 }
 
 // AssertedUser returns the name that an application's engines would receive for a user. It also works for the default application.
 func (c *Client) AssertedUser(ctx context.Context, application, user string, opts ...Option) (AssertedUser, error) {
-	return get[AssertedUser](ctx, c, "/v1/applications/"+segment(application)+"/user", append(opts, param("name", user)))
+	return c.get[AssertedUser](ctx, "/v1/applications/"+segment(application)+"/user", append(opts, param("name", user)))
 }
 
 // PutApplication creates or updates an application. See IfAbsent and IfMatch.
 func (c *Client) PutApplication(ctx context.Context, name string, s ApplicationSpec, opts ...Option) (Application, error) {
-	return exchange[Application](ctx, c, http.MethodPut, "/v1/applications/"+segment(name), s, append([]Option{engineConsent(ctx)}, opts...))
+	return c.exchange[Application](ctx, http.MethodPut, "/v1/applications/"+segment(name), s, append([]Option{engineConsent(ctx)}, opts...))
 }
 
 // RemoveApplication removes an application. Its hosts and engines move to the default application, but engines that would become
 // accessible to more users are closed: see the setting engine.closed.
 func (c *Client) RemoveApplication(ctx context.Context, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/applications/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/applications/"+segment(name), nil, opts)
 	return err
 }

@@ -100,7 +100,7 @@ func (f AuditFilter) options() []Option {
 
 // Audit lists the audit log, newest first.
 func (c *Client) Audit(ctx context.Context, f AuditFilter, opts ...Option) (List[Audit], error) {
-	return get[List[Audit]](ctx, c, "/v1/audit", append(opts[:len(opts):len(opts)], f.options()...))
+	return c.get[List[Audit]](ctx, "/v1/audit", append(opts[:len(opts):len(opts)], f.options()...))
 }
 
 // ExportAudit calls each for every audit row after the given revision, oldest first, including rows in the responding node's
@@ -145,7 +145,7 @@ func (c *Client) ExportAudit(ctx context.Context, f AuditFilter, after uint64, e
 
 // VerifyAudit compares the nodes' copies of the audit log.
 func (c *Client) VerifyAudit(ctx context.Context, opts ...Option) (AuditCheck, error) {
-	return exchange[AuditCheck](ctx, c, http.MethodPost, "/v1/audit/verify", nil, opts)
+	return c.exchange[AuditCheck](ctx, http.MethodPost, "/v1/audit/verify", nil, opts)
 }
 
 // ParseSince parses a time in RFC 3339 format, or a duration before now such as 2h or 30d. It returns the zero time for "".

@@ -36,10 +36,10 @@ type Certificate struct {
 
 // Authority returns the cluster's CA and the nodes' certificates.
 func (c *Client) Authority(ctx context.Context, opts ...Option) (Authority, error) {
-	return get[Authority](ctx, c, "/v1/ca", opts)
+	return c.get[Authority](ctx, "/v1/ca", opts)
 }
 
 // RotateCA starts replacing the CA. The central node does that in phases, which Authority reports.
 func (c *Client) RotateCA(ctx context.Context, opts ...Option) (Authority, error) {
-	return exchange[Authority](ctx, c, http.MethodPost, "/v1/ca/rotate", nil, opts)
+	return c.exchange[Authority](ctx, http.MethodPost, "/v1/ca/rotate", nil, opts)
 }

@@ -54,21 +54,21 @@ func (p *Picture) UnmarshalText(text []byte) error {
 
 // Catalogue lists the portal's catalogue entries, sorted by document key.
 func (c *Client) Catalogue(ctx context.Context, opts ...Option) (List[CatalogueEntry], error) {
-	return get[List[CatalogueEntry]](ctx, c, "/v1/catalogue", opts)
+	return c.get[List[CatalogueEntry]](ctx, "/v1/catalogue", opts)
 }
 
 // CatalogueEntry returns the catalogue entry of one document.
 func (c *Client) CatalogueEntry(ctx context.Context, document string, opts ...Option) (CatalogueEntry, error) {
-	return get[CatalogueEntry](ctx, c, "/v1/catalogue/"+segment(document), opts)
+	return c.get[CatalogueEntry](ctx, "/v1/catalogue/"+segment(document), opts)
 }
 
 // PutCatalogueEntry changes how the portal shows a document; see IfAbsent and IfMatch.
 func (c *Client) PutCatalogueEntry(ctx context.Context, document string, e CatalogueChange, opts ...Option) (CatalogueEntry, error) {
-	return exchange[CatalogueEntry](ctx, c, http.MethodPut, "/v1/catalogue/"+segment(document), e, opts)
+	return c.exchange[CatalogueEntry](ctx, http.MethodPut, "/v1/catalogue/"+segment(document), e, opts)
 }
 
 // RemoveCatalogueEntry removes a document's entry. The portal then shows only the document's name.
 func (c *Client) RemoveCatalogueEntry(ctx context.Context, document string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/catalogue/"+segment(document), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/catalogue/"+segment(document), nil, opts)
 	return err
 }

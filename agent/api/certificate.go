@@ -49,22 +49,22 @@ type CertificateFiles struct {
 
 // Certificates lists the doors' certificates, sorted by name. The list includes certificates that have yet to be ordered.
 func (c *Client) Certificates(ctx context.Context, opts ...Option) (List[DoorCertificate], error) {
-	return get[List[DoorCertificate]](ctx, c, "/v1/certificates", opts)
+	return c.get[List[DoorCertificate]](ctx, "/v1/certificates", opts)
 }
 
 // AddCertificate gives a certificate to all doors. It is named after its first host, and replaces any certificate with that name.
 func (c *Client) AddCertificate(ctx context.Context, files CertificateFiles, opts ...Option) (DoorCertificate, error) {
-	return exchange[DoorCertificate](ctx, c, http.MethodPost, "/v1/certificates", files, opts)
+	return c.exchange[DoorCertificate](ctx, http.MethodPost, "/v1/certificates", files, opts)
 }
 
 // RenewCertificate starts an ACME order without waiting for its result.
 func (c *Client) RenewCertificate(ctx context.Context, name string, opts ...Option) (DoorCertificate, error) {
-	return exchange[DoorCertificate](ctx, c, http.MethodPost, "/v1/certificates/"+segment(name)+"/renew", nil, opts)
+	return c.exchange[DoorCertificate](ctx, http.MethodPost, "/v1/certificates/"+segment(name)+"/renew", nil, opts)
 }
 
 // RemoveCertificate deletes a certificate and its key, but does not revoke it.
 func (c *Client) RemoveCertificate(ctx context.Context, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/certificates/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/certificates/"+segment(name), nil, opts)
 	return err
 }
 
@@ -91,15 +91,15 @@ type PrivateCARotation struct {
 
 // PrivateCAs lists the private CAs of the doors, sorted by domain.
 func (c *Client) PrivateCAs(ctx context.Context, opts ...Option) (List[PrivateCA], error) {
-	return get[List[PrivateCA]](ctx, c, "/v1/ca/doors", opts)
+	return c.get[List[PrivateCA]](ctx, "/v1/ca/doors", opts)
 }
 
 // CreatePrivateCA creates the private CA for a domain, unless it exists.
 func (c *Client) CreatePrivateCA(ctx context.Context, domain string, opts ...Option) (PrivateCA, error) {
-	return exchange[PrivateCA](ctx, c, http.MethodPost, "/v1/ca/doors/"+segment(domain), nil, opts)
+	return c.exchange[PrivateCA](ctx, http.MethodPost, "/v1/ca/doors/"+segment(domain), nil, opts)
 }
 
 // RotatePrivateCA performs one of the two steps that replace a private CA.
 func (c *Client) RotatePrivateCA(ctx context.Context, domain string, in PrivateCARotation, opts ...Option) (PrivateCA, error) {
-	return exchange[PrivateCA](ctx, c, http.MethodPost, "/v1/ca/doors/"+segment(domain)+"/rotate", in, opts)
+	return c.exchange[PrivateCA](ctx, http.MethodPost, "/v1/ca/doors/"+segment(domain)+"/rotate", in, opts)
 }

@@ -249,8 +249,7 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
 	}
-	var ue *url.Error
-	if errors.As(err, &ue) {
+	if ue, ok := errors.AsType[*url.Error](err); ok {
 		err = ue.Err // Omit the URL, which is meaningless for a socket.
 	}
 	return fmt.Errorf("%w at %s: %w", ErrUnreachable, c.where, err)
@@ -321,17 +320,17 @@ func segment(s string) string {
 	return url.PathEscape(s)
 }
 
-func get[T any, P interface {
+// answerPointer is a pointer to a T into which a response can be decoded.
+type answerPointer[T any] interface {
 	*T
 	Answer
-}](ctx context.Context, c *Client, path string, opts []Option) (T, error) {
-	return exchange[T, P](ctx, c, http.MethodGet, path, nil, opts)
 }
 
-func exchange[T any, P interface {
-	*T
-	Answer
-}](ctx context.Context, c *Client, method, path string, in any, opts []Option) (T, error) {
+func (c *Client) get[T any, P answerPointer[T]](ctx context.Context, path string, opts []Option) (T, error) {
+	return c.exchange[T, P](ctx, http.MethodGet, path, nil, opts)
+}
+
+func (c *Client) exchange[T any, P answerPointer[T]](ctx context.Context, method, path string, in any, opts []Option) (T, error) {
 	var out T
 	err := c.call(ctx, method, path, in, P(&out), opts)
 	return out, err

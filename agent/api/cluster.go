@@ -14,33 +14,33 @@ import (
 
 // Status returns the status of the cluster. Without a quorum, the response is marked as stale.
 func (c *Client) Status(ctx context.Context, opts ...Option) (Status, error) {
-	return get[Status](ctx, c, "/v1/status", opts)
+	return c.get[Status](ctx, "/v1/status", opts)
 }
 
 // Cluster returns the cluster's ID, name and CA certificates.
 func (c *Client) Cluster(ctx context.Context, opts ...Option) (Cluster, error) {
-	return get[Cluster](ctx, c, "/v1/cluster", opts)
+	return c.get[Cluster](ctx, "/v1/cluster", opts)
 }
 
 // RenameCluster gives the cluster another name.
 func (c *Client) RenameCluster(ctx context.Context, name string, opts ...Option) (Cluster, error) {
-	return exchange[Cluster](ctx, c, http.MethodPost, "/v1/cluster/rename", Rename{Name: name}, opts)
+	return c.exchange[Cluster](ctx, http.MethodPost, "/v1/cluster/rename", Rename{Name: name}, opts)
 }
 
 // Central returns the central node.
 func (c *Client) Central(ctx context.Context, opts ...Option) (Central, error) {
-	return get[Central](ctx, c, "/v1/central", opts)
+	return c.get[Central](ctx, "/v1/central", opts)
 }
 
 // MoveCentral makes another voter, given by name or ID, the central node. If to is "", the cluster chooses one. It returns when the
 // move is complete.
 func (c *Client) MoveCentral(ctx context.Context, to string, opts ...Option) (Central, error) {
-	return exchange[Central](ctx, c, http.MethodPost, "/v1/central/move", CentralMove{To: to}, opts)
+	return c.exchange[Central](ctx, http.MethodPost, "/v1/central/move", CentralMove{To: to}, opts)
 }
 
 // Whoami returns the caller's identity and permissions.
 func (c *Client) Whoami(ctx context.Context, opts ...Option) (Whoami, error) {
-	return get[Whoami](ctx, c, "/v1/whoami", opts)
+	return c.get[Whoami](ctx, "/v1/whoami", opts)
 }
 
 // Health checks the node's health, and needs no token. An unhealthy node is reported in Health.Status, not as an error.

@@ -68,10 +68,10 @@ type FieldChange struct {
 
 // ExportCluster returns the cluster's configuration.
 func (c *Client) ExportCluster(ctx context.Context, opts ...Option) (ClusterFile, error) {
-	return get[ClusterFile](ctx, c, "/v1/cluster/export", opts)
+	return c.get[ClusterFile](ctx, "/v1/cluster/export", opts)
 }
 
 // ApplyCluster adds and changes what a file describes. It makes all changes at once, or none.
 func (c *Client) ApplyCluster(ctx context.Context, in ClusterApply, opts ...Option) (ClusterPlan, error) {
-	return exchange[ClusterPlan](ctx, c, http.MethodPost, "/v1/cluster/apply", in, opts)
+	return c.exchange[ClusterPlan](ctx, http.MethodPost, "/v1/cluster/apply", in, opts)
 }

@@ -61,10 +61,10 @@ func Tally(lines []Line) map[Verdict]int {
 
 // DoctorOf is like Doctor, but has the request forwarded to another node, given by name or ID.
 func (c *Client) DoctorOf(ctx context.Context, node string, opts ...Option) (Doctor, error) {
-	return exchange[Doctor](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/doctor", nil, opts)
+	return c.exchange[Doctor](ctx, http.MethodPost, "/v1/nodes/"+segment(node)+"/doctor", nil, opts)
 }
 
 // Doctor runs the checks on the responding node. The deadline of ctx should allow a little more than ten seconds.
 func (c *Client) Doctor(ctx context.Context, opts ...Option) (Doctor, error) {
-	return exchange[Doctor](ctx, c, http.MethodPost, "/v1/doctor", nil, opts)
+	return c.exchange[Doctor](ctx, http.MethodPost, "/v1/doctor", nil, opts)
 }

@@ -71,7 +71,7 @@ type DayRun struct {
 
 // DayRuns returns the runs of the last 24 hours on one node, given by name or ID, or on all nodes if node is "".
 func (c *Client) DayRuns(ctx context.Context, node string, opts ...Option) (DayRuns, error) {
-	return get[DayRuns](ctx, c, "/v1/figures/runs", append(opts[:len(opts):len(opts)], param("node", node)))
+	return c.get[DayRuns](ctx, "/v1/figures/runs", append(opts[:len(opts):len(opts)], param("node", node)))
 }
 
 // FiguresFilter selects statistics. The zero value selects the whole cluster's last 24 hours, with one value per minute.
@@ -91,5 +91,5 @@ func (c *Client) Figures(ctx context.Context, f FiguresFilter, opts ...Option) (
 	if f.Step > 0 {
 		opts = append(opts, param("step", f.Step.String()))
 	}
-	return get[Figures](ctx, c, "/v1/figures", opts)
+	return c.get[Figures](ctx, "/v1/figures", opts)
 }

@@ -50,23 +50,23 @@ type Grant struct {
 
 // Grants lists the grants, sorted by name.
 func (c *Client) Grants(ctx context.Context, opts ...Option) (List[Grant], error) {
-	return get[List[Grant]](ctx, c, "/v1/grants", opts)
+	return c.get[List[Grant]](ctx, "/v1/grants", opts)
 }
 
 // Grant returns one grant.
 func (c *Client) Grant(ctx context.Context, name string, opts ...Option) (Grant, error) {
-	return get[Grant](ctx, c, "/v1/grants/"+segment(name), opts)
+	return c.get[Grant](ctx, "/v1/grants/"+segment(name), opts)
 }
 
 // PutGrant creates or updates a grant. See IfAbsent and IfMatch. After an application's first grant, only users with a grant can
 // access it.
 func (c *Client) PutGrant(ctx context.Context, name string, g GrantSpec, opts ...Option) (Grant, error) {
-	return exchange[Grant](ctx, c, http.MethodPut, "/v1/grants/"+segment(name), g, opts)
+	return c.exchange[Grant](ctx, http.MethodPut, "/v1/grants/"+segment(name), g, opts)
 }
 
 // RemoveGrant removes a grant, and ends any current access that depends on it.
 func (c *Client) RemoveGrant(ctx context.Context, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/grants/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/grants/"+segment(name), nil, opts)
 	return err
 }
 
@@ -83,5 +83,5 @@ type Audience struct {
 // in a grant.
 func (c *Client) Audience(ctx context.Context, application, document, path string, opts ...Option) (Audience, error) {
 	opts = append(opts, param("document", document), param("path", path))
-	return get[Audience](ctx, c, "/v1/applications/"+segment(application)+"/audience", opts)
+	return c.get[Audience](ctx, "/v1/applications/"+segment(application)+"/audience", opts)
 }

@@ -305,22 +305,22 @@ func filePath(path string) string {
 
 // Libraries lists the libraries, sorted by name.
 func (c *Client) Libraries(ctx context.Context, opts ...Option) (List[Library], error) {
-	return get[List[Library]](ctx, c, "/v1/libraries", opts)
+	return c.get[List[Library]](ctx, "/v1/libraries", opts)
 }
 
 // Library returns one library.
 func (c *Client) Library(ctx context.Context, name string, opts ...Option) (Library, error) {
-	return get[Library](ctx, c, "/v1/libraries/"+segment(name), opts)
+	return c.get[Library](ctx, "/v1/libraries/"+segment(name), opts)
 }
 
 // PutLibrary creates or updates a library. See IfAbsent and IfMatch.
 func (c *Client) PutLibrary(ctx context.Context, name string, s LibrarySpec, opts ...Option) (Library, error) {
-	return exchange[Library](ctx, c, http.MethodPut, "/v1/libraries/"+segment(name), s, opts)
+	return c.exchange[Library](ctx, http.MethodPut, "/v1/libraries/"+segment(name), s, opts)
 }
 
 // RemoveLibrary removes a library. Its files stay in the folders on the nodes.
 func (c *Client) RemoveLibrary(ctx context.Context, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/libraries/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/libraries/"+segment(name), nil, opts)
 	return err
 }
 
@@ -332,7 +332,7 @@ func WithDeleted() Option { return param("deleted", "true") }
 
 // Files lists a library's files, sorted without regard to case.
 func (c *Client) Files(ctx context.Context, library string, opts ...Option) (List[File], error) {
-	return get[List[File]](ctx, c, "/v1/libraries/"+segment(library)+"/files", opts)
+	return c.get[List[File]](ctx, "/v1/libraries/"+segment(library)+"/files", opts)
 }
 
 // Browse lists a folder of a library, or its root if folder is "". With Search, it lists the matching files at any depth.
@@ -340,7 +340,7 @@ func (c *Client) Browse(ctx context.Context, library, folder string, opts ...Opt
 	if folder != "" {
 		opts = append(opts[:len(opts):len(opts)], param("folder", folder))
 	}
-	return get[List[Entry]](ctx, c, "/v1/libraries/"+segment(library)+"/browse", opts)
+	return c.get[List[Entry]](ctx, "/v1/libraries/"+segment(library)+"/browse", opts)
 }
 
 // WithPast includes old versions of files, which have no etag.
@@ -351,40 +351,40 @@ func AsOf(at time.Time) Option { return param("at", at.UTC().Format(time.RFC3339
 
 // MissingFiles lists the file versions whose content is on no reachable node. List.Missing names the replicas that did not respond.
 func (c *Client) MissingFiles(ctx context.Context, library string, opts ...Option) (List[File], error) {
-	return get[List[File]](ctx, c, "/v1/libraries/"+segment(library)+"/missing", opts)
+	return c.get[List[File]](ctx, "/v1/libraries/"+segment(library)+"/missing", opts)
 }
 
 // UnpublishedFiles lists the paths that have changes in a replica's folder which the library lacks, up to 1,000 for each replica.
 // List.Missing names the replicas that did not respond.
 func (c *Client) UnpublishedFiles(ctx context.Context, library string, opts ...Option) (List[string], error) {
-	return get[List[string]](ctx, c, "/v1/libraries/"+segment(library)+"/unpublished", opts)
+	return c.get[List[string]](ctx, "/v1/libraries/"+segment(library)+"/unpublished", opts)
 }
 
 // HeldFiles lists the files that nodes hold back for task runs, up to 1,000 for each node.
 func (c *Client) HeldFiles(ctx context.Context, library string, opts ...Option) (List[HeldFile], error) {
-	return get[List[HeldFile]](ctx, c, "/v1/libraries/"+segment(library)+"/held", opts)
+	return c.get[List[HeldFile]](ctx, "/v1/libraries/"+segment(library)+"/held", opts)
 }
 
 // FileVersions returns a file's versions, newest first.
 func (c *Client) FileVersions(ctx context.Context, library, path string, opts ...Option) (FileVersions, error) {
-	return get[FileVersions](ctx, c, "/v1/libraries/"+segment(library)+"/files/"+filePath(path), opts)
+	return c.get[FileVersions](ctx, "/v1/libraries/"+segment(library)+"/files/"+filePath(path), opts)
 }
 
 // FileFolder returns details of the responding node's replica of a library.
 func (c *Client) FileFolder(ctx context.Context, library string, opts ...Option) (LibraryFolder, error) {
-	return get[LibraryFolder](ctx, c, "/v1/libraries/"+segment(library)+"/folder", opts)
+	return c.get[LibraryFolder](ctx, "/v1/libraries/"+segment(library)+"/folder", opts)
 }
 
 // ConfirmFolder allows the responding node to take over a folder that it has declined to use, or to delete from the library the
 // files that have disappeared from its folder.
 func (c *Client) ConfirmFolder(ctx context.Context, library string, s ConfirmSpec) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodPost, "/v1/libraries/"+segment(library)+"/confirm", s, nil)
+	_, err := c.exchange[Nothing](ctx, http.MethodPost, "/v1/libraries/"+segment(library)+"/confirm", s, nil)
 	return err
 }
 
 // CleanLibrary deletes old versions of files.
 func (c *Client) CleanLibrary(ctx context.Context, library string, s CleanSpec) (Cleaned, error) {
-	return exchange[Cleaned](ctx, c, http.MethodPost, "/v1/libraries/"+segment(library)+"/clean", s, nil)
+	return c.exchange[Cleaned](ctx, http.MethodPost, "/v1/libraries/"+segment(library)+"/clean", s, nil)
 }
 
 // OpenFile downloads a file and returns its content and size. Revision 0 means the current version. The caller must close the

@@ -180,32 +180,32 @@ type SeatFilter struct {
 
 // License returns the current license and its usage.
 func (c *Client) License(ctx context.Context, opts ...Option) (License, error) {
-	return get[License](ctx, c, "/v1/license", opts)
+	return c.get[License](ctx, "/v1/license", opts)
 }
 
 // CheckLicense says what a license would change, and changes nothing.
 func (c *Client) CheckLicense(ctx context.Context, s LicenseSpec, opts ...Option) (LicenseChange, error) {
-	return exchange[LicenseChange](ctx, c, http.MethodPost, "/v1/license/check", s, opts)
+	return c.exchange[LicenseChange](ctx, http.MethodPost, "/v1/license/check", s, opts)
 }
 
 // ApplyLicense replaces the license. To detect concurrent changes, pass IfMatch with the etag from CheckLicense, or IfAbsent.
 func (c *Client) ApplyLicense(ctx context.Context, s LicenseSpec, opts ...Option) (LicenseChange, error) {
-	return exchange[LicenseChange](ctx, c, http.MethodPut, "/v1/license", s, opts)
+	return c.exchange[LicenseChange](ctx, http.MethodPut, "/v1/license", s, opts)
 }
 
 // RemoveLicense removes the current license.
 func (c *Client) RemoveLicense(ctx context.Context, opts ...Option) (License, error) {
-	return exchange[License](ctx, c, http.MethodDelete, "/v1/license", nil, opts)
+	return c.exchange[License](ctx, http.MethodDelete, "/v1/license", nil, opts)
 }
 
 // LicenseHistory lists the licenses that were applied, and their removals, the newest first.
 func (c *Client) LicenseHistory(ctx context.Context, opts ...Option) (List[LicenseEntry], error) {
-	return get[List[LicenseEntry]](ctx, c, "/v1/license/history", opts)
+	return c.get[List[LicenseEntry]](ctx, "/v1/license/history", opts)
 }
 
 // LicenseFile returns the current license file as it was applied.
 func (c *Client) LicenseFile(ctx context.Context, opts ...Option) (LicenseFile, error) {
-	return get[LicenseFile](ctx, c, "/v1/license/file", opts)
+	return c.get[LicenseFile](ctx, "/v1/license/file", opts)
 }
 
 // Seats lists the seats that are taken, sorted by kind and then by user.
@@ -215,43 +215,43 @@ func (c *Client) Seats(ctx context.Context, f SeatFilter, opts ...Option) (List[
 	if f.Returning {
 		opts = append(opts, param("returning", "true"))
 	}
-	return get[List[Seat]](ctx, c, "/v1/seats", opts)
+	return c.get[List[Seat]](ctx, "/v1/seats", opts)
 }
 
 // AssignSeat gives a user a named seat, or one for a document.
 func (c *Client) AssignSeat(ctx context.Context, s SeatSpec, opts ...Option) (Seat, error) {
-	return exchange[Seat](ctx, c, http.MethodPost, "/v1/seats", s, opts)
+	return c.exchange[Seat](ctx, http.MethodPost, "/v1/seats", s, opts)
 }
 
 // AssignSeats gives seats to all of some users, or to none.
 func (c *Client) AssignSeats(ctx context.Context, l SeatHolders, opts ...Option) (AssignedSeats, error) {
-	return exchange[AssignedSeats](ctx, c, http.MethodPost, "/v1/seats/list", l, opts)
+	return c.exchange[AssignedSeats](ctx, http.MethodPost, "/v1/seats/list", l, opts)
 }
 
 // ReleaseSeat withdraws a user's seat for a document, or the user's named seat if document is "". The result says when the seat
 // becomes available to others.
 func (c *Client) ReleaseSeat(ctx context.Context, user, document string, opts ...Option) (Seat, error) {
-	return exchange[Seat](ctx, c, http.MethodDelete, "/v1/seats/users/"+segment(user), nil,
+	return c.exchange[Seat](ctx, http.MethodDelete, "/v1/seats/users/"+segment(user), nil,
 		append(opts[:len(opts):len(opts)], param("document", document)))
 }
 
 // SeatGroups lists the groups whose members get named seats, sorted by group name.
 func (c *Client) SeatGroups(ctx context.Context, opts ...Option) (List[SeatGroup], error) {
-	return get[List[SeatGroup]](ctx, c, "/v1/seats/groups", opts)
+	return c.get[List[SeatGroup]](ctx, "/v1/seats/groups", opts)
 }
 
 // PutSeatGroup gives the members of a group named seats when they sign in.
 func (c *Client) PutSeatGroup(ctx context.Context, group string, opts ...Option) (SeatGroup, error) {
-	return exchange[SeatGroup](ctx, c, http.MethodPut, "/v1/seats/groups/"+segment(group), nil, opts)
+	return c.exchange[SeatGroup](ctx, http.MethodPut, "/v1/seats/groups/"+segment(group), nil, opts)
 }
 
 // RemoveSeatGroup stops giving seats to a group's members, and releases the seats that they got through the group.
 func (c *Client) RemoveSeatGroup(ctx context.Context, group string, opts ...Option) (SeatGroup, error) {
-	return exchange[SeatGroup](ctx, c, http.MethodDelete, "/v1/seats/groups/"+segment(group), nil, opts)
+	return c.exchange[SeatGroup](ctx, http.MethodDelete, "/v1/seats/groups/"+segment(group), nil, opts)
 }
 
 // FreeDocument immediately frees all seats for a document that was deleted.
 func (c *Client) FreeDocument(ctx context.Context, document string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/seats/documents/"+segment(document), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/seats/documents/"+segment(document), nil, opts)
 	return err
 }

@@ -48,5 +48,5 @@ func (c *Client) NodeLog(ctx context.Context, node string, f LogFilter, opts ...
 	if f.Lines != 0 {
 		opts = append(opts, param("lines", strconv.Itoa(f.Lines)))
 	}
-	return get[NodeLog](ctx, c, "/v1/nodes/"+segment(node)+"/log", opts)
+	return c.get[NodeLog](ctx, "/v1/nodes/"+segment(node)+"/log", opts)
 }

@@ -321,7 +321,7 @@ type DocumentLine struct {
 
 // DocumentLog returns the last lines of a document's output on all nodes, oldest first. The option Page sets the number of lines.
 func (c *Client) DocumentLog(ctx context.Context, key string, opts ...Option) (List[DocumentLine], error) {
-	return get[List[DocumentLine]](ctx, c, "/v1/documents/"+segment(key)+"/log", opts)
+	return c.get[List[DocumentLine]](ctx, "/v1/documents/"+segment(key)+"/log", opts)
 }
 
 // WithDay adds Node.DaySessions to a list of nodes.
@@ -329,33 +329,33 @@ func WithDay() Option { return param("day", "true") }
 
 // Nodes lists the members of the cluster, sorted by name.
 func (c *Client) Nodes(ctx context.Context, opts ...Option) (List[Node], error) {
-	return get[List[Node]](ctx, c, "/v1/nodes", opts)
+	return c.get[List[Node]](ctx, "/v1/nodes", opts)
 }
 
 // Node returns the node with the given name, ID or unambiguous ID prefix.
 func (c *Client) Node(ctx context.Context, node string, opts ...Option) (Node, error) {
-	return get[Node](ctx, c, "/v1/nodes/"+segment(node), opts)
+	return c.get[Node](ctx, "/v1/nodes/"+segment(node), opts)
 }
 
 // UpdateNode changes a node's weight, priority, tags or public name.
 func (c *Client) UpdateNode(ctx context.Context, node string, u NodeUpdate, opts ...Option) (Node, error) {
-	return exchange[Node](ctx, c, http.MethodPatch, "/v1/nodes/"+segment(node), u, opts)
+	return c.exchange[Node](ctx, http.MethodPatch, "/v1/nodes/"+segment(node), u, opts)
 }
 
 // Drain stops new sessions on a node, but lets existing ones continue. It returns when the change is committed, without waiting for
 // the sessions to end.
 func (c *Client) Drain(ctx context.Context, node string, s StateChange, opts ...Option) (Node, error) {
-	return exchange[Node](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/drain", s, opts)
+	return c.exchange[Node](ctx, http.MethodPost, "/v1/nodes/"+segment(node)+"/drain", s, opts)
 }
 
 // Activate lets a node take sessions.
 func (c *Client) Activate(ctx context.Context, node string, s StateChange, opts ...Option) (Node, error) {
-	return exchange[Node](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/activate", s, opts)
+	return c.exchange[Node](ctx, http.MethodPost, "/v1/nodes/"+segment(node)+"/activate", s, opts)
 }
 
 // Standby puts a node on standby, where it gets no sessions until it is promoted.
 func (c *Client) Standby(ctx context.Context, node string, s StateChange, opts ...Option) (Node, error) {
-	return exchange[Node](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/standby", s, opts)
+	return c.exchange[Node](ctx, http.MethodPost, "/v1/nodes/"+segment(node)+"/standby", s, opts)
 }
 
 // RemoveNode permanently removes a node from the cluster. Unless force is set, it fails if the remaining voters would have no
@@ -364,39 +364,39 @@ func (c *Client) RemoveNode(ctx context.Context, node string, force bool, opts .
 	if force {
 		opts = append(opts, func(q *query) { q.values.Set("force", "") })
 	}
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/nodes/"+segment(node), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/nodes/"+segment(node), nil, opts)
 	return err
 }
 
 // Engines lists the engines of all nodes.
 func (c *Client) Engines(ctx context.Context, opts ...Option) (List[Engine], error) {
-	return get[List[Engine]](ctx, c, "/v1/engines", opts)
+	return c.get[List[Engine]](ctx, "/v1/engines", opts)
 }
 
 // Engine returns one engine, with details from its own agent.
 func (c *Client) Engine(ctx context.Context, id peer.EngineID, opts ...Option) (Engine, error) {
-	return get[Engine](ctx, c, enginePath(id), opts)
+	return c.get[Engine](ctx, enginePath(id), opts)
 }
 
 // DrainEngine stops new sessions on one engine, but lets existing ones continue. Only s.Reason may be set.
 func (c *Client) DrainEngine(ctx context.Context, id peer.EngineID, s StateChange, opts ...Option) (Engine, error) {
-	return exchange[Engine](ctx, c, http.MethodPost, enginePath(id)+"/drain", s, opts)
+	return c.exchange[Engine](ctx, http.MethodPost, enginePath(id)+"/drain", s, opts)
 }
 
 // CloseEngineSessions ends all sessions of a shared engine that is draining, including Engine.AbsentSessions.
 func (c *Client) CloseEngineSessions(ctx context.Context, id peer.EngineID, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, enginePath(id)+"/sessions", nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, enginePath(id)+"/sessions", nil, opts)
 	return err
 }
 
 // ActivateEngine lets a drained engine take sessions again.
 func (c *Client) ActivateEngine(ctx context.Context, id peer.EngineID, s StateChange, opts ...Option) (Engine, error) {
-	return exchange[Engine](ctx, c, http.MethodPost, enginePath(id)+"/activate", s, opts)
+	return c.exchange[Engine](ctx, http.MethodPost, enginePath(id)+"/activate", s, opts)
 }
 
 // UpdateEngine changes an engine's weight.
 func (c *Client) UpdateEngine(ctx context.Context, id peer.EngineID, u EngineUpdate, opts ...Option) (Engine, error) {
-	return exchange[Engine](ctx, c, http.MethodPatch, enginePath(id), u, opts)
+	return c.exchange[Engine](ctx, http.MethodPatch, enginePath(id), u, opts)
 }
 
 func enginePath(id peer.EngineID) string {
@@ -421,28 +421,28 @@ func Soon() Option { return param("soon", "true") }
 // Sessions lists sessions, sorted by ID. List.Missing names the nodes that did not respond.
 func (c *Client) Sessions(ctx context.Context, f SessionFilter, opts ...Option) (List[Session], error) {
 	opts = append(opts, param("node", f.Node), param("engine", f.Engine), param("document", f.Document), param("user", f.User))
-	return get[List[Session]](ctx, c, "/v1/sessions", append(opts, param("application", f.Application)))
+	return c.get[List[Session]](ctx, "/v1/sessions", append(opts, param("application", f.Application)))
 }
 
 // Session returns one session.
 func (c *Client) Session(ctx context.Context, id string, opts ...Option) (Session, error) {
-	return get[Session](ctx, c, "/v1/sessions/"+segment(id), opts)
+	return c.get[Session](ctx, "/v1/sessions/"+segment(id), opts)
 }
 
 // CloseSession ends a session: its browser begins a new one at its next request.
 func (c *Client) CloseSession(ctx context.Context, id string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/sessions/"+segment(id), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/sessions/"+segment(id), nil, opts)
 	return err
 }
 
 // Documents lists the documents that engines have loaded or tasks reload, sorted by key.
 func (c *Client) Documents(ctx context.Context, opts ...Option) (List[Document], error) {
-	return get[List[Document]](ctx, c, "/v1/documents", opts)
+	return c.get[List[Document]](ctx, "/v1/documents", opts)
 }
 
 // Document returns one document with its sessions.
 func (c *Client) Document(ctx context.Context, key string, opts ...Option) (Document, error) {
-	return get[Document](ctx, c, "/v1/documents/"+segment(key), opts)
+	return c.get[Document](ctx, "/v1/documents/"+segment(key), opts)
 }
 
 // OwnSessions counts the sessions that depend on the node. Those of shared engines do not, if another node reaches them.

@@ -105,7 +105,7 @@ type ProviderInUse struct {
 // UseProvider tests a provider, and sets sign_in.provider, sign_in.url and user.source in one change. It changes nothing if no one could
 // then sign in.
 func (c *Client) UseProvider(ctx context.Context, name string, in ProviderUse, opts ...Option) (ProviderInUse, error) {
-	return exchange[ProviderInUse](ctx, c, http.MethodPost, "/v1/providers/"+segment(name)+"/use", in, opts)
+	return c.exchange[ProviderInUse](ctx, http.MethodPost, "/v1/providers/"+segment(name)+"/use", in, opts)
 }
 
 // ProviderMetadata describes this cluster to a SAML provider.
@@ -119,42 +119,42 @@ type ProviderMetadata struct {
 
 // ProviderMetadata returns the cluster's metadata for a SAML provider.
 func (c *Client) ProviderMetadata(ctx context.Context, name string, opts ...Option) (ProviderMetadata, error) {
-	return get[ProviderMetadata](ctx, c, "/v1/providers/"+segment(name)+"/metadata", opts)
+	return c.get[ProviderMetadata](ctx, "/v1/providers/"+segment(name)+"/metadata", opts)
 }
 
 // Providers lists the identity providers, sorted by name.
 func (c *Client) Providers(ctx context.Context, opts ...Option) (List[Provider], error) {
-	return get[List[Provider]](ctx, c, "/v1/providers", opts)
+	return c.get[List[Provider]](ctx, "/v1/providers", opts)
 }
 
 // Provider returns one identity provider.
 func (c *Client) Provider(ctx context.Context, name string, opts ...Option) (Provider, error) {
-	return get[Provider](ctx, c, "/v1/providers/"+segment(name), opts)
+	return c.get[Provider](ctx, "/v1/providers/"+segment(name), opts)
 }
 
 // PutProvider creates or updates an identity provider. See IfAbsent and IfMatch.
 func (c *Client) PutProvider(ctx context.Context, name string, p ProviderChange, opts ...Option) (Provider, error) {
-	return exchange[Provider](ctx, c, http.MethodPut, "/v1/providers/"+segment(name), p, opts)
+	return c.exchange[Provider](ctx, http.MethodPut, "/v1/providers/"+segment(name), p, opts)
 }
 
 // RemoveProvider removes an identity provider that is not in use.
 func (c *Client) RemoveProvider(ctx context.Context, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/providers/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/providers/"+segment(name), nil, opts)
 	return err
 }
 
 // TestProvider makes the responding node check whether an identity provider recognizes this cluster.
 func (c *Client) TestProvider(ctx context.Context, name string, opts ...Option) (ProviderTest, error) {
-	return exchange[ProviderTest](ctx, c, http.MethodPost, "/v1/providers/"+segment(name)+"/test", nil, opts)
+	return c.exchange[ProviderTest](ctx, http.MethodPost, "/v1/providers/"+segment(name)+"/test", nil, opts)
 }
 
 // TestProviderWith is like TestProvider, but also looks up a user.
 func (c *Client) TestProviderWith(ctx context.Context, name string, u ProviderTestUser, opts ...Option) (ProviderTest, error) {
-	return exchange[ProviderTest](ctx, c, http.MethodPost, "/v1/providers/"+segment(name)+"/test", u, opts)
+	return c.exchange[ProviderTest](ctx, http.MethodPost, "/v1/providers/"+segment(name)+"/test", u, opts)
 }
 
 // SignOutUser ends all sign-ins of a user, with their sessions.
 func (c *Client) SignOutUser(ctx context.Context, user string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodPost, "/v1/users/"+segment(user)+"/sign-out", nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodPost, "/v1/users/"+segment(user)+"/sign-out", nil, opts)
 	return err
 }

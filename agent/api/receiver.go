@@ -84,21 +84,21 @@ const (
 
 // Receivers lists the webhooks and mailboxes that are notified of warnings, sorted by name.
 func (c *Client) Receivers(ctx context.Context, opts ...Option) (List[Receiver], error) {
-	return get[List[Receiver]](ctx, c, "/v1/receivers", opts)
+	return c.get[List[Receiver]](ctx, "/v1/receivers", opts)
 }
 
 // Receiver returns one receiver.
 func (c *Client) Receiver(ctx context.Context, name string, opts ...Option) (Receiver, error) {
-	return get[Receiver](ctx, c, "/v1/receivers/"+segment(name), opts)
+	return c.get[Receiver](ctx, "/v1/receivers/"+segment(name), opts)
 }
 
 // PutReceiver creates or updates a receiver. See IfAbsent and IfMatch.
 func (c *Client) PutReceiver(ctx context.Context, name string, r ReceiverChange, opts ...Option) (Receiver, error) {
-	return exchange[Receiver](ctx, c, http.MethodPut, "/v1/receivers/"+segment(name), r, opts)
+	return c.exchange[Receiver](ctx, http.MethodPut, "/v1/receivers/"+segment(name), r, opts)
 }
 
 // RemoveReceiver removes a receiver and discards what has not been delivered to it.
 func (c *Client) RemoveReceiver(ctx context.Context, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/receivers/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/receivers/"+segment(name), nil, opts)
 	return err
 }

@@ -16,5 +16,5 @@ type ConfigReload struct {
 
 // ReloadConfig makes the responding node read its configuration again. If that is invalid, nothing changes. It needs no quorum.
 func (c *Client) ReloadConfig(ctx context.Context, opts ...Option) (ConfigReload, error) {
-	return exchange[ConfigReload](ctx, c, http.MethodPost, "/v1/reload", nil, opts)
+	return c.exchange[ConfigReload](ctx, http.MethodPost, "/v1/reload", nil, opts)
 }

@@ -67,5 +67,5 @@ type RemovalSpec struct {
 
 // PreviewRemoval reports what the cluster would lose if a node were removed, or got other tags. It changes nothing.
 func (c *Client) PreviewRemoval(ctx context.Context, node string, spec RemovalSpec, opts ...Option) (Removal, error) {
-	return exchange[Removal](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/removal", spec, opts)
+	return c.exchange[Removal](ctx, http.MethodPost, "/v1/nodes/"+segment(node)+"/removal", spec, opts)
 }

@@ -41,11 +41,11 @@ type Installation struct {
 
 // Installation has a node's installed binary check the node's configuration.
 func (c *Client) Installation(ctx context.Context, node string, opts ...Option) (Installation, error) {
-	return exchange[Installation](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/installation", nil, opts)
+	return c.exchange[Installation](ctx, http.MethodPost, "/v1/nodes/"+segment(node)+"/installation", nil, opts)
 }
 
 // Restart drains a node, after which its agent exits, is started again and returns the node to its previous state. It returns when the
 // drain has begun.
 func (c *Client) Restart(ctx context.Context, node string, s RestartSpec, opts ...Option) (Node, error) {
-	return exchange[Node](ctx, c, http.MethodPost, "/v1/nodes/"+segment(node)+"/restart", s, opts)
+	return c.exchange[Node](ctx, http.MethodPost, "/v1/nodes/"+segment(node)+"/restart", s, opts)
 }

@@ -141,28 +141,28 @@ type RouteView struct {
 
 // Rules lists the rules, sorted by name.
 func (c *Client) Rules(ctx context.Context, opts ...Option) (List[Rule], error) {
-	return get[List[Rule]](ctx, c, "/v1/rules", opts)
+	return c.get[List[Rule]](ctx, "/v1/rules", opts)
 }
 
 // Rule returns one rule.
 func (c *Client) Rule(ctx context.Context, name string, opts ...Option) (Rule, error) {
-	return get[Rule](ctx, c, "/v1/rules/"+segment(name), opts)
+	return c.get[Rule](ctx, "/v1/rules/"+segment(name), opts)
 }
 
 // PutRule creates or updates a rule. See IfAbsent and IfMatch.
 func (c *Client) PutRule(ctx context.Context, name string, s RuleSpec, opts ...Option) (Rule, error) {
-	return exchange[Rule](ctx, c, http.MethodPut, "/v1/rules/"+segment(name), s, opts)
+	return c.exchange[Rule](ctx, http.MethodPut, "/v1/rules/"+segment(name), s, opts)
 }
 
 // RemoveRule deletes a rule. Sessions that are open stay where they are.
 func (c *Client) RemoveRule(ctx context.Context, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/rules/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/rules/"+segment(name), nil, opts)
 	return err
 }
 
 // TestRule reports on which engines or nodes a rule's condition holds. It does not store the rule.
 func (c *Client) TestRule(ctx context.Context, t RuleTest, opts ...Option) (RuleTested, error) {
-	return exchange[RuleTested](ctx, c, http.MethodPost, "/v1/rules/test", t, opts)
+	return c.exchange[RuleTested](ctx, http.MethodPost, "/v1/rules/test", t, opts)
 }
 
 // AtHost sets the host, and thus the application, for ExplainRoute.
@@ -183,5 +183,5 @@ func (c *Client) ExplainRoute(ctx context.Context, q RouteQuery, session string,
 			}
 		}
 	})
-	return get[Route](ctx, c, "/v1/route", opts)
+	return c.get[Route](ctx, "/v1/route", opts)
 }

@@ -22,16 +22,16 @@ type SecretValue struct {
 
 // Secrets lists the secrets that tasks may send, sorted by name.
 func (c *Client) Secrets(ctx context.Context, opts ...Option) (List[Secret], error) {
-	return get[List[Secret]](ctx, c, "/v1/secrets", opts)
+	return c.get[List[Secret]](ctx, "/v1/secrets", opts)
 }
 
 // PutSecret gives a secret its value: one line of at most fsm.MaxSecretBytes.
 func (c *Client) PutSecret(ctx context.Context, name, value string, opts ...Option) (Secret, error) {
-	return exchange[Secret](ctx, c, http.MethodPut, "/v1/secrets/"+segment(name), SecretValue{value}, opts)
+	return c.exchange[Secret](ctx, http.MethodPut, "/v1/secrets/"+segment(name), SecretValue{value}, opts)
 }
 
 // RemoveSecret deletes a secret. It fails if a task still uses the secret.
 func (c *Client) RemoveSecret(ctx context.Context, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/secrets/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/secrets/"+segment(name), nil, opts)
 	return err
 }

@@ -26,7 +26,7 @@ type MovedSession struct {
 
 // MoveSession moves a session to another engine. The user's in-memory state in the old engine is lost unless it is saved.
 func (c *Client) MoveSession(ctx context.Context, id string, m SessionMove, opts ...Option) (MovedSession, error) {
-	return exchange[MovedSession](ctx, c, http.MethodPost, "/v1/sessions/"+segment(id)+"/move", m, opts)
+	return c.exchange[MovedSession](ctx, http.MethodPost, "/v1/sessions/"+segment(id)+"/move", m, opts)
 }
 
 // SessionState reports whether a session's state is saved and was restored. The API never returns the state itself.

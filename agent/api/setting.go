@@ -61,22 +61,22 @@ type Event struct {
 
 // Settings lists all settings with their current values, sorted by key.
 func (c *Client) Settings(ctx context.Context, opts ...Option) (List[Setting], error) {
-	return get[List[Setting]](ctx, c, "/v1/settings", opts)
+	return c.get[List[Setting]](ctx, "/v1/settings", opts)
 }
 
 // Setting returns one setting.
 func (c *Client) Setting(ctx context.Context, key string, opts ...Option) (Setting, error) {
-	return get[Setting](ctx, c, "/v1/settings/"+segment(key), opts)
+	return c.get[Setting](ctx, "/v1/settings/"+segment(key), opts)
 }
 
 // SetSetting gives a setting a value, in any accepted spelling.
 func (c *Client) SetSetting(ctx context.Context, key, value string, opts ...Option) (Setting, error) {
-	return exchange[Setting](ctx, c, http.MethodPut, "/v1/settings/"+segment(key), SettingValue{Value: value}, opts)
+	return c.exchange[Setting](ctx, http.MethodPut, "/v1/settings/"+segment(key), SettingValue{Value: value}, opts)
 }
 
 // UnsetSetting restores a setting's default.
 func (c *Client) UnsetSetting(ctx context.Context, key string, opts ...Option) (Setting, error) {
-	return exchange[Setting](ctx, c, http.MethodDelete, "/v1/settings/"+segment(key), nil, opts)
+	return c.exchange[Setting](ctx, http.MethodDelete, "/v1/settings/"+segment(key), nil, opts)
 }
 
 // ExportSettings returns the settings that have been set, in the format of ImportSettings. With all, it includes those that have
@@ -85,18 +85,18 @@ func (c *Client) ExportSettings(ctx context.Context, all bool, opts ...Option) (
 	if all {
 		opts = append(opts, func(q *query) { q.values.Set("all", "") })
 	}
-	return get[Settings](ctx, c, "/v1/settings/export", opts)
+	return c.get[Settings](ctx, "/v1/settings/export", opts)
 }
 
 // ImportSettings changes several settings atomically.
 func (c *Client) ImportSettings(ctx context.Context, s Settings, opts ...Option) (Settings, error) {
-	return exchange[Settings](ctx, c, http.MethodPost, "/v1/settings/import", s, opts)
+	return c.exchange[Settings](ctx, http.MethodPost, "/v1/settings/import", s, opts)
 }
 
 // SettingHistory lists the changes to a setting, newest first. If key is "", it covers all settings.
 func (c *Client) SettingHistory(ctx context.Context, key string, opts ...Option) (List[Audit], error) {
 	if key == "" {
-		return get[List[Audit]](ctx, c, "/v1/settings-history", opts)
+		return c.get[List[Audit]](ctx, "/v1/settings-history", opts)
 	}
-	return get[List[Audit]](ctx, c, "/v1/settings/"+segment(key)+"/history", opts)
+	return c.get[List[Audit]](ctx, "/v1/settings/"+segment(key)+"/history", opts)
 }

@@ -32,12 +32,12 @@ type RecoveryKeyChange struct {
 // RotateRecoveryKey makes the cluster encrypt later snapshots to another key. Store that key first, because the change may take effect
 // even if this call fails.
 func (c *Client) RotateRecoveryKey(ctx context.Context, change RecoveryKeyChange, opts ...Option) (Cluster, error) {
-	return exchange[Cluster](ctx, c, http.MethodPost, "/v1/recovery-key/rotate", change, opts)
+	return c.exchange[Cluster](ctx, http.MethodPost, "/v1/recovery-key/rotate", change, opts)
 }
 
 // SavedSnapshots lists the snapshots that nodes have saved, newest first. List.Missing names the nodes that did not respond.
 func (c *Client) SavedSnapshots(ctx context.Context, opts ...Option) (List[SavedSnapshot], error) {
-	return get[List[SavedSnapshot]](ctx, c, "/v1/snapshots", opts)
+	return c.get[List[SavedSnapshot]](ctx, "/v1/snapshots", opts)
 }
 
 // Snapshot writes the whole state, encrypted to the recovery key, to w. Verify the snapshot's checksum to be sure that it is

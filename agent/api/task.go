@@ -242,12 +242,12 @@ type OutputPage struct {
 
 // Tasks lists the tasks, sorted by name.
 func (c *Client) Tasks(ctx context.Context, opts ...Option) (List[Task], error) {
-	return get[List[Task]](ctx, c, "/v1/tasks", opts)
+	return c.get[List[Task]](ctx, "/v1/tasks", opts)
 }
 
 // Task returns one task.
 func (c *Client) Task(ctx context.Context, name string, opts ...Option) (Task, error) {
-	return get[Task](ctx, c, "/v1/tasks/"+segment(name), opts)
+	return c.get[Task](ctx, "/v1/tasks/"+segment(name), opts)
 }
 
 // NextTimes requests the next n due times of each task. n must be from 1 to 100.
@@ -258,17 +258,17 @@ func LastRuns(n int) Option { return param("runs", strconv.Itoa(n)) }
 
 // PreviewTask reports when a task would be due and where it could run, without saving it. It validates the task like PutTask.
 func (c *Client) PreviewTask(ctx context.Context, t TaskSpec, opts ...Option) (TaskPreview, error) {
-	return exchange[TaskPreview](ctx, c, http.MethodPost, "/v1/tasks/preview", t, opts)
+	return c.exchange[TaskPreview](ctx, http.MethodPost, "/v1/tasks/preview", t, opts)
 }
 
 // PutTask creates or updates a task.
 func (c *Client) PutTask(ctx context.Context, name string, t TaskSpec, opts ...Option) (Task, error) {
-	return exchange[Task](ctx, c, http.MethodPut, "/v1/tasks/"+segment(name), t, opts)
+	return c.exchange[Task](ctx, http.MethodPut, "/v1/tasks/"+segment(name), t, opts)
 }
 
 // RemoveTask deletes a task; its history stays.
 func (c *Client) RemoveTask(ctx context.Context, name string, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/tasks/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/tasks/"+segment(name), nil, opts)
 	return err
 }
 
@@ -279,17 +279,17 @@ func (c *Client) RunTask(ctx context.Context, name string, opts ...Option) (Occu
 
 // RunTaskWith is like RunTask, but passes parameters to the run.
 func (c *Client) RunTaskWith(ctx context.Context, name string, values map[string]string, opts ...Option) (Occurrence, error) {
-	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", Run{Values: values}, opts)
+	return c.exchange[Occurrence](ctx, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", Run{Values: values}, opts)
 }
 
 // RunTaskOn is like RunTaskWith, but runs the task on the node with the given name or ID.
 func (c *Client) RunTaskOn(ctx context.Context, name, node string, values map[string]string, opts ...Option) (Occurrence, error) {
-	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", Run{Values: values, Node: node}, opts)
+	return c.exchange[Occurrence](ctx, http.MethodPost, "/v1/tasks/"+segment(name)+"/run", Run{Values: values, Node: node}, opts)
 }
 
 // TriggerTask starts a task by its external trigger, which must be enabled, and returns the new occurrence.
 func (c *Client) TriggerTask(ctx context.Context, name string, values map[string]string, opts ...Option) (Occurrence, error) {
-	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/trigger", Run{Values: values}, opts)
+	return c.exchange[Occurrence](ctx, http.MethodPost, "/v1/tasks/"+segment(name)+"/trigger", Run{Values: values}, opts)
 }
 
 // Output reads the output of an attempt, starting at a byte offset. Attempt 0 means the last one.
@@ -297,22 +297,22 @@ func (c *Client) Output(ctx context.Context, id string, attempt int, from int64,
 	if attempt > 0 {
 		opts = append(opts, param("attempt", strconv.Itoa(attempt)))
 	}
-	return get[Output](ctx, c, "/v1/occurrences/"+segment(id)+"/output", append(opts, param("from", strconv.FormatInt(from, 10))))
+	return c.get[Output](ctx, "/v1/occurrences/"+segment(id)+"/output", append(opts, param("from", strconv.FormatInt(from, 10))))
 }
 
 // PauseTask pauses a task. Runs that would be due during the pause are not made up later.
 func (c *Client) PauseTask(ctx context.Context, name, reason string, opts ...Option) (Task, error) {
-	return exchange[Task](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/pause", Pause{Reason: reason}, opts)
+	return c.exchange[Task](ctx, http.MethodPost, "/v1/tasks/"+segment(name)+"/pause", Pause{Reason: reason}, opts)
 }
 
 // ResumeTask starts a paused task again.
 func (c *Client) ResumeTask(ctx context.Context, name string, opts ...Option) (Task, error) {
-	return exchange[Task](ctx, c, http.MethodPost, "/v1/tasks/"+segment(name)+"/resume", nil, opts)
+	return c.exchange[Task](ctx, http.MethodPost, "/v1/tasks/"+segment(name)+"/resume", nil, opts)
 }
 
 // TaskOccurrences lists a task's occurrences, latest due time first. It also works for a task that was removed.
 func (c *Client) TaskOccurrences(ctx context.Context, name string, opts ...Option) (List[Occurrence], error) {
-	return get[List[Occurrence]](ctx, c, "/v1/tasks/"+segment(name)+"/occurrences", opts)
+	return c.get[List[Occurrence]](ctx, "/v1/tasks/"+segment(name)+"/occurrences", opts)
 }
 
 // OccurrenceFilter narrows a list of occurrences; empty fields match all.
@@ -325,16 +325,16 @@ type OccurrenceFilter struct {
 // Occurrences lists occurrences of all tasks, latest due first.
 func (c *Client) Occurrences(ctx context.Context, f OccurrenceFilter, opts ...Option) (List[Occurrence], error) {
 	opts = append(opts, param("task", f.Task), param("state", f.State), param("since", f.Since))
-	return get[List[Occurrence]](ctx, c, "/v1/occurrences", opts)
+	return c.get[List[Occurrence]](ctx, "/v1/occurrences", opts)
 }
 
 // Occurrence returns the occurrence with the given ID.
 func (c *Client) Occurrence(ctx context.Context, id string, opts ...Option) (Occurrence, error) {
-	return get[Occurrence](ctx, c, "/v1/occurrences/"+segment(id), opts)
+	return c.get[Occurrence](ctx, "/v1/occurrences/"+segment(id), opts)
 }
 
 // CancelOccurrence cancels an occurrence that has not ended. If it is running, it ends a moment later, when its node has stopped
 // it.
 func (c *Client) CancelOccurrence(ctx context.Context, id, reason string, opts ...Option) (Occurrence, error) {
-	return exchange[Occurrence](ctx, c, http.MethodPost, "/v1/occurrences/"+segment(id)+"/cancel", Cancel{Reason: reason}, opts)
+	return c.exchange[Occurrence](ctx, http.MethodPost, "/v1/occurrences/"+segment(id)+"/cancel", Cancel{Reason: reason}, opts)
 }

@@ -151,12 +151,12 @@ type TerminalGrant struct {
 
 // SignInOffer says how browsers can sign in at the client's address.
 func (c *Client) SignInOffer(ctx context.Context, opts ...Option) (SignInOffer, error) {
-	return get[SignInOffer](ctx, c, "/v1/sign-in", opts)
+	return c.get[SignInOffer](ctx, "/v1/sign-in", opts)
 }
 
 // SignOut revokes the client's token if it came from usher login. It has no effect on API tokens.
 func (c *Client) SignOut(ctx context.Context, opts ...Option) error {
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/sign-in", nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/sign-in", nil, opts)
 	return err
 }
 
@@ -167,70 +167,70 @@ type SignIn struct {
 
 // GrantTerminal gives a terminal the permissions of the browser's user: see usher login.
 func (c *Client) GrantTerminal(ctx context.Context, hash string, opts ...Option) (TerminalGrant, error) {
-	return exchange[TerminalGrant](ctx, c, http.MethodPost, "/v1/sign-in/terminal", TerminalRequest{Hash: hash}, opts)
+	return c.exchange[TerminalGrant](ctx, http.MethodPost, "/v1/sign-in/terminal", TerminalRequest{Hash: hash}, opts)
 }
 
 // SignIn signs a browser in with an API token. The response sets the sign-in cookie.
 func (c *Client) SignIn(ctx context.Context, token string, opts ...Option) (Whoami, error) {
-	return exchange[Whoami](ctx, c, http.MethodPost, "/v1/sign-in", SignIn{Token: token}, opts)
+	return c.exchange[Whoami](ctx, http.MethodPost, "/v1/sign-in", SignIn{Token: token}, opts)
 }
 
 // MakeSignInLink creates a link that signs a browser in as the caller. It is valid only on the responding node.
 func (c *Client) MakeSignInLink(ctx context.Context, opts ...Option) (SignInLink, error) {
-	return exchange[SignInLink](ctx, c, http.MethodPost, "/v1/sign-in/links", nil, opts)
+	return c.exchange[SignInLink](ctx, http.MethodPost, "/v1/sign-in/links", nil, opts)
 }
 
 // SignInLinkOwner returns the identity that the link with the given code would sign in as.
 func (c *Client) SignInLinkOwner(ctx context.Context, code string, opts ...Option) (Whoami, error) {
-	return get[Whoami](ctx, c, "/v1/sign-in/links/"+segment(code), opts)
+	return c.get[Whoami](ctx, "/v1/sign-in/links/"+segment(code), opts)
 }
 
 // UseSignInLink signs a browser in with a link's code. The response sets the sign-in cookie.
 func (c *Client) UseSignInLink(ctx context.Context, code string, opts ...Option) (Whoami, error) {
-	return exchange[Whoami](ctx, c, http.MethodPost, "/v1/sign-in/links/"+segment(code), nil, opts)
+	return c.exchange[Whoami](ctx, http.MethodPost, "/v1/sign-in/links/"+segment(code), nil, opts)
 }
 
 // JoinTokens lists the join tokens.
 func (c *Client) JoinTokens(ctx context.Context, opts ...Option) (List[JoinToken], error) {
-	return get[List[JoinToken]](ctx, c, "/v1/join-tokens", opts)
+	return c.get[List[JoinToken]](ctx, "/v1/join-tokens", opts)
 }
 
 // CreateJoinToken creates a join token. Only this response contains its secret.
 func (c *Client) CreateJoinToken(ctx context.Context, s JoinTokenSpec, opts ...Option) (NewJoinToken, error) {
-	return exchange[NewJoinToken](ctx, c, http.MethodPost, "/v1/join-tokens", s, opts)
+	return c.exchange[NewJoinToken](ctx, http.MethodPost, "/v1/join-tokens", s, opts)
 }
 
 // RevokeJoinToken revokes a join token. Nodes that joined with it remain members.
 func (c *Client) RevokeJoinToken(ctx context.Context, id string, opts ...Option) (JoinToken, error) {
-	return exchange[JoinToken](ctx, c, http.MethodDelete, "/v1/join-tokens/"+segment(id), nil, opts)
+	return c.exchange[JoinToken](ctx, http.MethodDelete, "/v1/join-tokens/"+segment(id), nil, opts)
 }
 
 // Tokens lists the API tokens.
 func (c *Client) Tokens(ctx context.Context, opts ...Option) (List[Token], error) {
-	return get[List[Token]](ctx, c, "/v1/tokens", opts)
+	return c.get[List[Token]](ctx, "/v1/tokens", opts)
 }
 
 // CreateToken creates an API token. Only this response contains its secret.
 func (c *Client) CreateToken(ctx context.Context, s TokenSpec, opts ...Option) (NewToken, error) {
-	return exchange[NewToken](ctx, c, http.MethodPost, "/v1/tokens", s, opts)
+	return c.exchange[NewToken](ctx, http.MethodPost, "/v1/tokens", s, opts)
 }
 
 // Token returns one API token.
 func (c *Client) Token(ctx context.Context, id string, opts ...Option) (Token, error) {
-	return get[Token](ctx, c, "/v1/tokens/"+segment(id), opts)
+	return c.get[Token](ctx, "/v1/tokens/"+segment(id), opts)
 }
 
 // RotateToken replaces an API token with a new one. Only this response contains the new secret.
 func (c *Client) RotateToken(ctx context.Context, id string, r TokenRotation, opts ...Option) (NewToken, error) {
-	return exchange[NewToken](ctx, c, http.MethodPost, "/v1/tokens/"+segment(id)+"/rotate", r, opts)
+	return c.exchange[NewToken](ctx, http.MethodPost, "/v1/tokens/"+segment(id)+"/rotate", r, opts)
 }
 
 // SignOutToken signs out all browsers that signed in with a token. The token stays valid.
 func (c *Client) SignOutToken(ctx context.Context, id string, opts ...Option) (Token, error) {
-	return exchange[Token](ctx, c, http.MethodPost, "/v1/tokens/"+segment(id)+"/sign-out", nil, opts)
+	return c.exchange[Token](ctx, http.MethodPost, "/v1/tokens/"+segment(id)+"/sign-out", nil, opts)
 }
 
 // RevokeToken revokes an API token immediately.
 func (c *Client) RevokeToken(ctx context.Context, id string, opts ...Option) (Token, error) {
-	return exchange[Token](ctx, c, http.MethodDelete, "/v1/tokens/"+segment(id), nil, opts)
+	return c.exchange[Token](ctx, http.MethodDelete, "/v1/tokens/"+segment(id), nil, opts)
 }

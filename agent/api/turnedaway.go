@@ -21,7 +21,7 @@ type TurnedAway struct {
 // TurnedAway lists the users who were denied a session at any door in the last 24 hours, latest first. List.Missing names the nodes
 // that did not respond. Each door keeps the latest thousand entries.
 func (c *Client) TurnedAway(ctx context.Context, opts ...Option) (List[TurnedAway], error) {
-	return get[List[TurnedAway]](ctx, c, "/v1/turned-away", opts)
+	return c.get[List[TurnedAway]](ctx, "/v1/turned-away", opts)
 }
 
 // SeatDay counts the seats of one kind that were assigned to users on a day (UTC) and are still assigned.
@@ -33,5 +33,5 @@ type SeatDay struct {
 
 // SeatDays lists the days on which seats were taken, the latest first.
 func (c *Client) SeatDays(ctx context.Context, opts ...Option) (List[SeatDay], error) {
-	return get[List[SeatDay]](ctx, c, "/v1/seats/days", opts)
+	return c.get[List[SeatDay]](ctx, "/v1/seats/days", opts)
 }

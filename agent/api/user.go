@@ -79,22 +79,22 @@ type HeldTokens struct {
 
 // UserAccess returns what a user holds and can open. It takes InGroups.
 func (c *Client) UserAccess(ctx context.Context, name string, opts ...Option) (UserAccess, error) {
-	return get[UserAccess](ctx, c, "/v1/users/"+segment(name)+"/access", opts)
+	return c.get[UserAccess](ctx, "/v1/users/"+segment(name)+"/access", opts)
 }
 
 // Users lists the local users, sorted by name.
 func (c *Client) Users(ctx context.Context, opts ...Option) (List[User], error) {
-	return get[List[User]](ctx, c, "/v1/users", opts)
+	return c.get[List[User]](ctx, "/v1/users", opts)
 }
 
 // User returns one local user.
 func (c *Client) User(ctx context.Context, name string, opts ...Option) (User, error) {
-	return get[User](ctx, c, "/v1/users/"+segment(name), opts)
+	return c.get[User](ctx, "/v1/users/"+segment(name), opts)
 }
 
 // PutUser creates or updates a local user. See IfAbsent and IfMatch. A new password signs the user out.
 func (c *Client) PutUser(ctx context.Context, name string, u UserChange, opts ...Option) (User, error) {
-	return exchange[User](ctx, c, http.MethodPut, "/v1/users/"+segment(name), u, opts)
+	return c.exchange[User](ctx, http.MethodPut, "/v1/users/"+segment(name), u, opts)
 }
 
 // RemoveUser is RemoveUserWith with the default options.
@@ -118,6 +118,6 @@ func (c *Client) RemoveUserWith(ctx context.Context, name string, how UserRemova
 	if how.RevokeTokens {
 		opts = append(opts, param("revoke_tokens", "true"))
 	}
-	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/users/"+segment(name), nil, opts)
+	_, err := c.exchange[Nothing](ctx, http.MethodDelete, "/v1/users/"+segment(name), nil, opts)
 	return err
 }

@@ -39,15 +39,15 @@ type NewUserToken struct {
 
 // UserTokens lists the tokens of all users, sorted by token ID.
 func (c *Client) UserTokens(ctx context.Context, opts ...Option) (List[UserToken], error) {
-	return get[List[UserToken]](ctx, c, "/v1/user-tokens", opts)
+	return c.get[List[UserToken]](ctx, "/v1/user-tokens", opts)
 }
 
 // CreateUserToken creates a token with which a program can act as a user.
 func (c *Client) CreateUserToken(ctx context.Context, spec UserTokenSpec, opts ...Option) (NewUserToken, error) {
-	return exchange[NewUserToken](ctx, c, http.MethodPost, "/v1/user-tokens", spec, opts)
+	return c.exchange[NewUserToken](ctx, http.MethodPost, "/v1/user-tokens", spec, opts)
 }
 
 // RevokeUserToken revokes a user token, and ends any current access that depends on it.
 func (c *Client) RevokeUserToken(ctx context.Context, id string, opts ...Option) (UserToken, error) {
-	return exchange[UserToken](ctx, c, http.MethodDelete, "/v1/user-tokens/"+segment(id), nil, opts)
+	return c.exchange[UserToken](ctx, http.MethodDelete, "/v1/user-tokens/"+segment(id), nil, opts)
 }

@@ -223,20 +223,20 @@ func (w Warning) String() string {
 
 // Warnings lists all warnings, including acknowledged ones.
 func (c *Client) Warnings(ctx context.Context, opts ...Option) (List[Warning], error) {
-	return get[List[Warning]](ctx, c, "/v1/warnings", opts)
+	return c.get[List[Warning]](ctx, "/v1/warnings", opts)
 }
 
 // AcknowledgeWarning marks a warning about a past event as seen. It fails for other warnings, which end when their cause is fixed.
 func (c *Client) AcknowledgeWarning(ctx context.Context, in AcknowledgeWarning, opts ...Option) (Warning, error) {
-	return exchange[Warning](ctx, c, http.MethodPost, "/v1/warnings/acknowledge", in, opts)
+	return c.exchange[Warning](ctx, http.MethodPost, "/v1/warnings/acknowledge", in, opts)
 }
 
 // SilenceWarning hides a warning from all users for a period or until it is resolved. With End, it shows the warning again.
 func (c *Client) SilenceWarning(ctx context.Context, in SilenceWarning, opts ...Option) (Warning, error) {
-	return exchange[Warning](ctx, c, http.MethodPost, "/v1/warnings/silence", in, opts)
+	return c.exchange[Warning](ctx, http.MethodPost, "/v1/warnings/silence", in, opts)
 }
 
 // TestAlarm raises a temporary test alarm, so that operators can check that they are notified.
 func (c *Client) TestAlarm(ctx context.Context, in TestAlarm, opts ...Option) (AlarmTest, error) {
-	return exchange[AlarmTest](ctx, c, http.MethodPost, "/v1/warnings/test", in, opts)
+	return c.exchange[AlarmTest](ctx, http.MethodPost, "/v1/warnings/test", in, opts)
 }

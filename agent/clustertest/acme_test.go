@@ -204,16 +204,14 @@ func TestACMEIssuesAndRenewsCertificates(t *testing.T) {
 		p := newPebble(t, 1, challenge, 3600)
 		client := p.Node(1).API()
 		own, _ := p.selfSignedPFX("", time.Hour, "*.own.example")
-		if _, err := client.AddCertificate(t.Context(), api.CertificateFiles{Certificate: own}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.AddCertificate(t.Context(), api.CertificateFiles{Certificate: own})
+		testkit.OK(t, err)
 		// Neither restricted access nor a host without a DNS record may block the order.
-		if _, err := client.PutApplication(t.Context(), "bi", api.ApplicationSpec{
+		_, err = client.PutApplication(t.Context(), "bi", api.ApplicationSpec{
 			Hosts: []string{"absent.example", "bi.example/wiki/", "*.bi.example", "x.own.example"}, Engines: []string{"*"},
 			Settings: map[string]string{"door.allow_networks": "192.0.2.0/24", "door.http2": "false"},
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		testkit.OK(t, err)
 		first := p.awaitLeaf("bi.example", p.root, nil)
 		p.awaitWarningText("certificate_failed/absent.example", "; http-01:")
 		all, err := client.Certificates(t.Context())
@@ -228,9 +226,8 @@ func TestACMEIssuesAndRenewsCertificates(t *testing.T) {
 
 		// The external account binding is needed only for the registration, so its key no longer matters.
 		p.setACME("eab_key", "used", "email", "new@example.com")
-		if _, err := client.RenewCertificate(t.Context(), "bi.example"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.RenewCertificate(t.Context(), "bi.example")
+		testkit.OK(t, err)
 		if second := p.awaitLeaf("bi.example", p.root, first); bytes.Equal(first.RawSubjectPublicKeyInfo, second.RawSubjectPublicKeyInfo) {
 			t.Error("the renewed certificate has the same key, want a new one")
 		}

@@ -39,9 +39,8 @@ func TestApplicationHasItsOwnEnginesAndDocuments(t *testing.T) {
 		}
 
 		// Every door serves the new application on that application's engine. It takes no seats, unlike the default application.
-		if _, err := client.ApplyLicense(ctx, api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;9\nSESSION_CALS;1"}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.ApplyLicense(ctx, api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;9\nSESSION_CALS;1"})
+		testkit.OK(t, err)
 		c.Settle()
 		for i := range 6 {
 			if status, node, code := ask(t, c, c.Node(1+i%3), "wiki.example", "/doc/sales"); status != http.StatusOK || node != "n3" {
@@ -71,9 +70,8 @@ func TestApplicationHasItsOwnEnginesAndDocuments(t *testing.T) {
 
 		// In maintenance, the application refuses users.
 		spec.Maintenance = "Later."
-		if _, err := client.PutApplication(ctx, "wiki", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.PutApplication(ctx, "wiki", spec)
+		testkit.OK(t, err)
 		c.Settle()
 		status, _, code := ask(t, c, c.Node(2), "wiki.example", "/doc/sales")
 		if status != http.StatusServiceUnavailable || code != "maintenance" {
@@ -109,9 +107,8 @@ func TestApplicationIsServedBelowItsPathPrefix(t *testing.T) {
 		}
 		check("/Wiki")
 		a.Settings = nil
-		if _, err := client.PutApplication(t.Context(), "wiki", a.ApplicationSpec); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.PutApplication(t.Context(), "wiki", a.ApplicationSpec)
+		testkit.OK(t, err)
 		check("")
 	})
 }

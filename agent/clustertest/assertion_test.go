@@ -74,9 +74,8 @@ func TestDoorsPublishSameSigningKeysWhileAnApplicationNeedsThem(t *testing.T) {
 			Hosts: []string{"grafana.example"}, Engines: []string{"grafana*"},
 			Settings: map[string]string{"engine.identity": "grafana-jwt"},
 		}
-		if _, err := client.PutApplication(ctx, "grafana", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.PutApplication(ctx, "grafana", spec)
+		testkit.OK(t, err)
 		c.Settle()
 		first := ""
 		for i := range 3 {

@@ -125,9 +125,8 @@ func TestStatusReportsWhyNewUsersAreRefused(t *testing.T) {
 		all := func(change func(context.Context, string, api.StateChange, ...api.Option) (api.Node, error)) {
 			t.Helper()
 			for _, n := range c.Up() {
-				if _, err := change(t.Context(), n.Name, api.StateChange{}); err != nil {
-					t.Fatal(err)
-				}
+				_, err := change(t.Context(), n.Name, api.StateChange{})
+				testkit.OK(t, err)
 			}
 		}
 		expect := func(when, reason string) {

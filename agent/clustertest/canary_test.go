@@ -52,9 +52,8 @@ func sealedSecrets(t *testing.T, n *Node) map[string][]byte {
 			testkit.OK(t, err)
 			out["data key"] = dk[:]
 			for _, s := range v.Secrets("") {
-				if out[s.Name], err = dk.Open(s.Name, s.Sealed); err != nil {
-					t.Fatal(err)
-				}
+				out[s.Name], err = dk.Open(s.Name, s.Sealed)
+				testkit.OK(t, err)
 			}
 		}
 	}
@@ -71,18 +70,15 @@ func sendSecret(t *testing.T, c *Cluster, client *api.Client) {
 	})}
 	go srv.Serve(ln)
 	t.Cleanup(func() { srv.Close() })
-	if _, err := client.PutSecret(t.Context(), "hook", "canary-of-a-task-5153"); err != nil {
-		t.Fatal(err)
-	}
+	_, err = client.PutSecret(t.Context(), "hook", "canary-of-a-task-5153")
+	testkit.OK(t, err)
 	spec := api.TaskSpec{
 		HTTP: &api.HTTPCall{URL: "http://10.9.9.8/", Header: map[string]string{"X-Key": "${secret:hook}"}}, Triggers: []string{"external"},
 	}
-	if _, err := client.PutTask(t.Context(), "tell", spec); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := client.TriggerTask(t.Context(), "tell", nil); err != nil {
-		t.Fatal(err)
-	}
+	_, err = client.PutTask(t.Context(), "tell", spec)
+	testkit.OK(t, err)
+	_, err = client.TriggerTask(t.Context(), "tell", nil)
+	testkit.OK(t, err)
 }
 
 // TestSecretsAppearInNothingThatAgentsWrite plants secrets through every input, and searches for them in everything that an agent

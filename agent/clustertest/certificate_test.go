@@ -189,9 +189,8 @@ func TestKeyRotationUnderLoadFailsNoRequest(t *testing.T) {
 		time.Sleep(4 * time.Second) // until all users have arrived
 
 		// Replace the CA.
-		if _, err := c.Node(2).API().RotateCA(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(2).API().RotateCA(t.Context())
+		testkit.OK(t, err)
 		if _, err := c.Node(3).API().RotateCA(t.Context()); !isCode(err, fsm.CodeState) {
 			t.Errorf("a second RotateCA during the first: %v, want the code state", err)
 		}
@@ -253,9 +252,8 @@ func TestCARotationWaitsForOfflineNode(t *testing.T) {
 		c.Eventually(10*time.Second, "all certificates reported", func() bool { return len(authority(t, c.Node(1)).Members) == 3 })
 		away := c.Node(3)
 		away.Crash() // the other nodes have not noticed the crash when the rotation begins
-		if _, err := c.Node(1).API().RotateCA(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(1).API().RotateCA(t.Context())
+		testkit.OK(t, err)
 		time.Sleep(time.Minute)
 		a := authority(t, c.Node(1))
 		if a.Phase != string(fsm.CATrust) || len(a.Waits) != 1 || a.Waits[0].Name != away.Name || len(a.Roots) != 2 {
@@ -364,8 +362,8 @@ func TestRemovedNodesConnectionsCloseWithinTwoSeconds(t *testing.T) {
 }
 
 func isCode(err error, code fsm.Code) bool {
-	var p *api.Problem
-	return errors.As(err, &p) && p.Code == api.Code(code)
+	p, ok := errors.AsType[*api.Problem](err)
+	return ok && p.Code == api.Code(code)
 }
 
 // An API token is revoked at each node in turn. All nodes must reject it 5 ms later, without waiting for the leader's next heartbeat.
@@ -388,9 +386,8 @@ func TestRevokedTokenIsRejectedEverywhereAtOnce(t *testing.T) {
 					t.Fatalf("Whoami at %s with a valid token: %v, want success", n.Name, err)
 				}
 			}
-			if _, err := at.API().RevokeToken(t.Context(), tok.ID); err != nil {
-				t.Fatal(err)
-			}
+			_, err = at.API().RevokeToken(t.Context(), tok.ID)
+			testkit.OK(t, err)
 			time.Sleep(5 * time.Millisecond)
 			for _, n := range c.nodes {
 				if _, err := client(n, tok.Secret).Whoami(t.Context()); err == nil {

@@ -20,9 +20,8 @@ import (
 // makeWritable puts the library documents into the mode "folder".
 func (w *reloadCluster) makeWritable(quota int64) {
 	w.T.Helper()
-	if _, err := w.Node(1).API().PutLibrary(w.T.Context(), "documents", api.LibrarySpec{Mode: "folder", Quota: quota}); err != nil {
-		w.T.Fatal(err)
-	}
+	_, err := w.Node(1).API().PutLibrary(w.T.Context(), "documents", api.LibrarySpec{Mode: "folder", Quota: quota})
+	testkit.OK(w.T, err)
 	w.Settle()
 }
 

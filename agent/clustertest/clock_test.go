@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -32,9 +33,8 @@ func TestTasksRunByClusterTimeNotLeaderClock(t *testing.T) {
 					Document: "sales", Every: api.Duration(every), Attempts: 1, Timeout: api.Duration(time.Minute),
 					CatchUp: api.Duration(time.Minute),
 				}
-				if _, err := central.API().PutTask(t.Context(), "t", spec); err != nil {
-					t.Fatal(err)
-				}
+				_, err := central.API().PutTask(t.Context(), "t", spec)
+				testkit.OK(t, err)
 				turns := testtier.Size(2, 5)
 				time.Sleep(time.Duration(turns)*every + every/2)
 				all := central.Agent.View().Occurrences("t")
@@ -153,9 +153,8 @@ func TestWrongClocksOnlyDelayTasks(t *testing.T) {
 						Document: "sales", Every: api.Duration(time.Minute), Attempts: 3, Timeout: api.Duration(time.Minute),
 						CatchUp: api.Duration(time.Minute),
 					}
-					if _, err := c.Node(1).API().PutTask(t.Context(), "t", spec); err != nil {
-						t.Fatal(err)
-					}
+					_, err := c.Node(1).API().PutTask(t.Context(), "t", spec)
+					testkit.OK(t, err)
 					// The fault begins halfway through a run, between two renewals of the run's lease.
 					time.Sleep(2*time.Minute + 15*time.Second)
 					tt.happen(c, clocks)

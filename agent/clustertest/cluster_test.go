@@ -21,8 +21,7 @@ import (
 )
 
 func problemCode(err error) string {
-	var p *api.Problem
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*api.Problem](err); ok {
 		return string(p.Code)
 	}
 	return ""
@@ -104,9 +103,8 @@ func get(t *testing.T, client *http.Client, url string, cookies ...*http.Cookie)
 	resp, err := client.Do(req)
 	testkit.OK(t, err)
 	defer resp.Body.Close()
-	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
-		t.Fatal(err)
-	}
+	_, err = io.Copy(io.Discard, resp.Body)
+	testkit.OK(t, err)
 	return resp.StatusCode, resp.Header.Get("X-Usher-Node"), resp.Cookies()
 }
 
@@ -380,9 +378,8 @@ func TestTaskHistorySurvivesLeaderIsolation(t *testing.T) {
 			Document: "sales", Every: api.Duration(5 * time.Second), Attempts: 3,
 			Timeout: api.Duration(time.Minute), CatchUp: api.Duration(5 * time.Minute),
 		}
-		if _, err := central.API().PutTask(t.Context(), "t", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err := central.API().PutTask(t.Context(), "t", spec)
+		testkit.OK(t, err)
 		running := func() bool {
 			for _, o := range central.Agent.View().OpenOccurrences() {
 				if o.State == fsm.OccurrenceStarted {
@@ -402,9 +399,8 @@ func TestTaskHistorySurvivesLeaderIsolation(t *testing.T) {
 		c.Net.HealAll()
 
 		// Every due time has exactly one finished record.
-		if _, err := next.API().PauseTask(t.Context(), "t", "the test ends"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = next.API().PauseTask(t.Context(), "t", "the test ends")
+		testkit.OK(t, err)
 		c.Eventually(2*time.Minute, "an end of every occurrence", next.EndHeldRuns)
 		if succeeded, all := checkHistory(t, next, "t", 5*time.Second); succeeded < all/2 {
 			t.Errorf("only %d of %d occurrences succeeded, want at least half", succeeded, all)
@@ -453,9 +449,8 @@ func TestCentralRoleMovesOnRequestAtAnyNode(t *testing.T) {
 		// Without a target, the role always moves to another node, whichever node receives the request.
 		for _, leads := range c.Up() {
 			for _, asked := range c.Up() {
-				if _, err := asked.API().MoveCentral(t.Context(), leads.Name); err != nil {
-					t.Fatal(err)
-				}
+				_, err := asked.API().MoveCentral(t.Context(), leads.Name)
+				testkit.OK(t, err)
 				if got, err := asked.API().MoveCentral(t.Context(), ""); err != nil || got.Node == nil || got.Node.Name == leads.Name {
 					t.Fatalf("MoveCentral away from %s, requested at %s: %+v, %v; want another node", leads.Name, asked.Name, got, err)
 				}
@@ -569,9 +564,8 @@ func TestDrainKeepsSessionsUntilItsDeadline(t *testing.T) {
 			node, cookies = session(t, c, c.Node(1))
 		}
 		change := api.StateChange{Deadline: api.Duration(30 * time.Second), Reason: "test"}
-		if _, err := c.Node(1).API().Drain(t.Context(), n.Name, change); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(1).API().Drain(t.Context(), n.Name, change)
+		testkit.OK(t, err)
 		c.Settle()
 		for range 10 { // new sessions go elsewhere, the old one stays
 			if node, _ := session(t, c, c.Node(1)); node == n.Name {

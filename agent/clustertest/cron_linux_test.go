@@ -236,8 +236,7 @@ func (j *cronJobs) compare(begin, end func(*cronJobs, *Node)) {
 		j.T.Errorf("the second program has %s with %q, want a success", second.State, second.Error)
 	}
 
-	time.Sleep(time.Minute)
-	synctest.Wait()
+	synctest.Sleep(time.Minute)
 	j.mu.Lock()
 	defer j.mu.Unlock()
 

@@ -72,9 +72,8 @@ func TestIgnoringCaseMergesSpellingsOfDocument(t *testing.T) {
 
 		// A rule matches every spelling.
 		rule := api.RuleSpec{Resource: `Sales\*`, Condition: "document.key startsWith 'SALES/' && node.name == '" + c.Node(3).Name + "'"}
-		if _, err := c.Node(1).API().PutRule(t.Context(), "sales", rule); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(1).API().PutRule(t.Context(), "sales", rule)
+		testkit.OK(t, err)
 		c.Settle()
 		for range 5 {
 			if at := opens(c.namedUser("ben"), "/?DOCUMENT=saleS%2FStock.qvw"); at != c.Node(3).Name {

@@ -81,9 +81,8 @@ func (c *Cluster) awaitWarningText(id, part string) {
 func (c *Cluster) setACME(keysAndValues ...string) {
 	c.T.Helper()
 	for pair := range slices.Chunk(keysAndValues, 2) {
-		if _, err := c.Up()[0].API().SetSetting(c.T.Context(), "acme."+pair[0], pair[1]); err != nil {
-			c.T.Fatal(err)
-		}
+		_, err := c.Up()[0].API().SetSetting(c.T.Context(), "acme."+pair[0], pair[1])
+		testkit.OK(c.T, err)
 	}
 }
 
@@ -180,9 +179,8 @@ func TestACMERateLimitSurvivesLeaderCrash(t *testing.T) {
 		if err != nil || requests.Load() != 1 || time.Until(all.Items[0].NextOrder).Round(time.Hour) != 2*time.Hour {
 			t.Fatalf("after %d requests, Certificates() = %+v, %v; want one request and the next order in 2h", requests.Load(), all, err)
 		}
-		if _, err := client.RenewCertificate(t.Context(), "BI.example"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.RenewCertificate(t.Context(), "BI.example")
+		testkit.OK(t, err)
 		c.awaitWarningText(warning, "too large")
 		all, err = client.Certificates(t.Context())
 		if err != nil || time.Until(all.Items[0].NextOrder).Round(time.Minute) != 8*time.Minute {

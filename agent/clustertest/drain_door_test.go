@@ -26,9 +26,8 @@ func (c *Cluster) setStates(states ...peer.State) {
 		peer.StateActive: admin.Activate, peer.StateDraining: admin.Drain, peer.StateStandby: admin.Standby,
 	}
 	for i, state := range states {
-		if _, err := change[state](c.T.Context(), c.Node(i+1).Name, api.StateChange{}); err != nil {
-			c.T.Fatal(err)
-		}
+		_, err := change[state](c.T.Context(), c.Node(i+1).Name, api.StateChange{})
+		testkit.OK(c.T, err)
 	}
 	time.Sleep(3 * time.Second)
 }
@@ -62,9 +61,8 @@ func TestDrainingDoorFailsHealthCheckOnlyIfAnotherDoorIsActive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const active, draining, standby = peer.StateActive, peer.StateDraining, peer.StateStandby
 		c := New(t, 3)
-		if _, err := c.Node(1).API().DrainEngine(t.Context(), peer.MakeEngineID(c.Node(2).ID(), "builtin"), api.StateChange{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(1).API().DrainEngine(t.Context(), peer.MakeEngineID(c.Node(2).ID(), "builtin"), api.StateChange{})
+		testkit.OK(t, err)
 		for _, tt := range []struct {
 			states []peer.State
 			want   string
@@ -183,9 +181,8 @@ func TestDrainWaitsForStreamsThroughTheDoor(t *testing.T) {
 					t.Errorf("the owner counts %+v, want the same %d streams", got, left)
 				}
 				change := api.StateChange{Deadline: api.Duration(tt.deadline), Then: peer.StateStandby}
-				if _, err := at.API().Drain(t.Context(), "n1", change); err != nil {
-					t.Fatal(err)
-				}
+				_, err := at.API().Drain(t.Context(), "n1", change)
+				testkit.OK(t, err)
 				time.Sleep(tt.lasts - 2*time.Second)
 				for _, end := range closers {
 					state, _ := stateOf(t, at, "n1")
@@ -225,9 +222,8 @@ func TestDrainWaitsUntilNewConnectionsGoElsewhere(t *testing.T) {
 		} {
 			tt.prepare()
 			c.setStates(peer.StateActive, peer.StateActive)
-			if _, err := c.Node(2).API().Drain(t.Context(), "n2", api.StateChange{}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Node(2).API().Drain(t.Context(), "n2", api.StateChange{})
+			testkit.OK(t, err)
 			began := time.Now()
 			for time.Sleep(time.Second / 10); doorCount(t, c.Node(2), "n2").Wait > 0; {
 				time.Sleep(time.Second)
@@ -310,9 +306,8 @@ func TestEdgeAndDNSAvoidDrainingAndIsolatedDoors(t *testing.T) {
 		c.wantEdgeUses("n1 is cut off", "n2")
 		wantListed("n1 is cut off", "2 3")
 
-		if _, err := c.Node(3).API().Drain(t.Context(), "n2", api.StateChange{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(3).API().Drain(t.Context(), "n2", api.StateChange{})
+		testkit.OK(t, err)
 		time.Sleep(3 * time.Second)
 		c.wantEdgeUses("n1 is cut off and n2 is draining", "n2")
 	})
@@ -328,9 +323,8 @@ func TestDNSListsPublicAddressesInSitesWithEngines(t *testing.T) {
 			"n2": {Tags: &[]string{"site.b"}, PublicName: new("n2.example.com")},
 			"n3": {Tags: &[]string{"site.witness"}},
 		} {
-			if _, err := c.Node(1).API().UpdateNode(t.Context(), node, u); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Node(1).API().UpdateNode(t.Context(), node, u)
+			testkit.OK(t, err)
 		}
 		c.Settle()
 		if got := resolveAt(t, c.Node(3)); got != "192.168.7.1 2" {

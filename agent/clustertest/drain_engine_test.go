@@ -36,9 +36,8 @@ func TestDrainedEngineKeepsSessionsAndGetsNoNewOnes(t *testing.T) {
 
 		// The drained engine gets no sessions until it is activated.
 		engine := peer.MakeEngineID(c.Node(1).ID(), "builtin")
-		if _, err := client.DrainEngine(t.Context(), engine, api.StateChange{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.DrainEngine(t.Context(), engine, api.StateChange{})
+		testkit.OK(t, err)
 		c.Settle()
 		before := len(list("n1"))
 		for i := range 10 {
@@ -47,18 +46,16 @@ func TestDrainedEngineKeepsSessionsAndGetsNoNewOnes(t *testing.T) {
 		if after := len(list("n1")); after != before || before == 0 {
 			t.Errorf("the drained engine has %d sessions, want the %d that it had before", after, before)
 		}
-		if _, err := client.ActivateEngine(t.Context(), engine, api.StateChange{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.ActivateEngine(t.Context(), engine, api.StateChange{})
+		testkit.OK(t, err)
 		c.Eventually(10*time.Second, "new sessions on n1", func() bool {
 			session(t, c, c.Node(1))
 			return len(list("n1")) > before
 		})
 
 		// A task runs on the requested node.
-		if _, err := client.PutTask(t.Context(), "here", api.TaskSpec{Document: "sales", Triggers: []string{"external"}}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.PutTask(t.Context(), "here", api.TaskSpec{Document: "sales", Triggers: []string{"external"}})
+		testkit.OK(t, err)
 		for _, n := range c.Up() {
 			o, err := client.RunTaskOn(t.Context(), "here", n.Name, nil)
 			testkit.OK(t, err)

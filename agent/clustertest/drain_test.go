@@ -82,9 +82,7 @@ func TestDrainWaitsForTheLastResponse(t *testing.T) {
 		testkit.OK(t, err)
 		defer resp.Body.Close()
 		_, err = n.API().Drain(t.Context(), n.Name, api.StateChange{Deadline: api.Duration(time.Second), Then: peer.StateStandby})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for _, want := range []peer.State{peer.StateDraining, peer.StateStandby} {
 			time.Sleep(8 * time.Second)
 			if state, _ := stateOf(t, n, n.Name); state != want {
@@ -120,9 +118,8 @@ func TestActivatingDrainingNodeCancelsItsStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, n, _ := newDrainingCluster(t)
 		time.Sleep(2 * time.Second)
-		if _, err := c.Node(3).API().Activate(t.Context(), n.Name, api.StateChange{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(3).API().Activate(t.Context(), n.Name, api.StateChange{})
+		testkit.OK(t, err)
 		time.Sleep(40 * time.Second)
 		if state, then := stateOf(t, c.Node(1), n.Name); state != peer.StateActive || then != "" {
 			t.Errorf("after Activate, the node is %s, then %q; want active", state, then)

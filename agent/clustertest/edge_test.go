@@ -40,9 +40,8 @@ func (c *Cluster) startEdge() (stop func()) {
 
 func (n *Node) tagForEdge(tags ...string) {
 	tags = append([]string{}, tags...)
-	if _, err := n.API().UpdateNode(n.c.T.Context(), n.Name, api.NodeUpdate{Tags: &tags}); err != nil {
-		n.c.T.Fatal(err)
-	}
+	_, err := n.API().UpdateNode(n.c.T.Context(), n.Name, api.NodeUpdate{Tags: &tags})
+	testkit.OK(n.c.T, err)
 }
 
 // connectEdge starts an edge, and waits until the first node is connected to it.
@@ -131,9 +130,7 @@ func TestEdgePublishesNoApplicationByDefault(t *testing.T) {
 		ctx, client := t.Context(), c.Node(1).API()
 		set(t, c.Node(1), "edge.serves", "true")
 		_, err := client.PutApplication(ctx, "hr", api.ApplicationSpec{Hosts: []string{"hr.example"}, Engines: []string{"builtin"}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		c.Settle()
 		if got, _ := c.fetchAt(edgeUsers, "https://hr.example/doc/sales"); got != http.StatusNotFound {
 			t.Errorf("GET at a new application through the edge: status %d, want 404", got)

@@ -74,9 +74,8 @@ func TestEngineAtForbiddenAddressIsNotContacted(t *testing.T) {
 		if !c.warns(n, "engine odd cannot be used", "link-local", egress.Setting) {
 			t.Error("the status has no warning about the engine's address, want one")
 		}
-		if _, err := c.apis[n.Name].SetSetting(t.Context(), egress.Setting, metadataIP); err != nil {
-			t.Fatal(err)
-		}
+		_, err = c.apis[n.Name].SetSetting(t.Context(), egress.Setting, metadataIP)
+		testkit.OK(t, err)
 		time.Sleep(10 * time.Second)
 		if e := odd(); e.Health != peer.Healthy || asked.Load() == 0 || c.warns(n, "engine odd") {
 			t.Errorf("once its address is allowed, the engine is %s (%q) after %d requests, want healthy and no warning",
@@ -121,15 +120,12 @@ func TestOutgoingCallsUseTheProxy(t *testing.T) {
 		_, err = client.PutTask(ctx, "hook", api.TaskSpec{
 			HTTP: &api.HTTPCall{URL: "http://hooks.example/a"}, Triggers: []string{"external"}, Attempts: 1,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		run := func() {
 			t.Helper()
 			c.Settle()
-			if _, err := client.RunTask(ctx, "hook"); err != nil {
-				t.Fatal(err)
-			}
+			_, err := client.RunTask(ctx, "hook")
+			testkit.OK(t, err)
 		}
 		run()
 		expect("without the setting")

@@ -85,9 +85,8 @@ func TestForwardAuthIdentifiesUsersAtEveryDoor(t *testing.T) {
 		}
 
 		// Grants and seats follow the groups in the service's response.
-		if _, err := client.PutGrant(ctx, "sales", api.GrantSpec{Document: "sales", To: []string{"group:finance"}}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.PutGrant(ctx, "sales", api.GrantSpec{Document: "sales", To: []string{"group:finance"}})
+		testkit.OK(t, err)
 		c.license("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1")
 		change("user.forward_headers", "X-Teams", "license.assign", "none")
 		request("of another group", "ben sales,finance", http.StatusForbidden)
@@ -108,10 +107,8 @@ func TestForwardAuthIdentifiesUsersAtEveryDoor(t *testing.T) {
 		change("user.forward_timeout", "500ms")
 		request("a slow service", "ben finance", http.StatusServiceUnavailable)
 		own := map[string]string{"user.forward_timeout": "2s"}
-		_, err := client.PutApplication(ctx, "fake", api.ApplicationSpec{Hosts: hosts, Engines: []string{"fake*"}, Settings: own})
-		if err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.PutApplication(ctx, "fake", api.ApplicationSpec{Hosts: hosts, Engines: []string{"fake*"}, Settings: own})
+		testkit.OK(t, err)
 		change("user.forward_hosts", "other.example")
 		request("an application that waits longer", "", http.StatusUnauthorized)
 

@@ -34,9 +34,8 @@ func TestGrantAppliesAtEveryDoorUntilRemoved(t *testing.T) {
 		}
 		grant := func(name, document string, to ...string) {
 			t.Helper()
-			if _, err := client.PutGrant(ctx, name, api.GrantSpec{Document: document, To: to}, api.IfAbsent()); err != nil {
-				t.Fatal(err)
-			}
+			_, err := client.PutGrant(ctx, name, api.GrantSpec{Document: document, To: to}, api.IfAbsent())
+			testkit.OK(t, err)
 			c.Settle()
 		}
 

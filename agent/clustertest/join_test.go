@@ -167,9 +167,8 @@ func (c *Cluster) sendJoinRequest(r pki.JoinRequest) (*pki.JoinAnswer, pki.JoinC
 	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{string(transport.ProtoJoin)}})
 	body, err := json.Marshal(r)
 	testkit.OK(c.T, err)
-	if _, err := conn.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...)); err != nil {
-		c.T.Fatal(err)
-	}
+	_, err = conn.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
+	testkit.OK(c.T, err)
 	got, err := io.ReadAll(conn)
 	var reply struct {
 		Answer *pki.JoinAnswer

@@ -45,9 +45,8 @@ func (c *Cluster) checkIdleAndRevocation(most int64) {
 	// Right after a write, non-voters would get an ordinary write only after almost half a second. The revocation must be faster.
 	time.Sleep(pollEvery)
 	began := time.Now()
-	if _, err := central.API().RevokeToken(t.Context(), token.ID); err != nil {
-		t.Fatal(err)
-	}
+	_, err = central.API().RevokeToken(t.Context(), token.ID)
+	testkit.OK(t, err)
 	c.Eventually(200*time.Millisecond-pollEvery-time.Since(began), "revocation on every node", func() bool {
 		return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
 			row := n.Agent.View().Token(token.ID)
@@ -154,9 +153,8 @@ func TestPartitionedNonVoterGrantsNoSeatAndConfirmsNoRead(t *testing.T) {
 		central, cut := c.WaitCentral(), c.followers(false)[0]
 		ctx, client, term := t.Context(), central.API(), central.Agent.Status().Term
 		c.license("NUMBER_OF_CLUSTER_NODES;12\nSESSION_CALS;1")
-		if _, err := client.PutTask(ctx, "long", api.TaskSpec{Document: "sales", Triggers: []string{"external"}}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.PutTask(ctx, "long", api.TaskSpec{Document: "sales", Triggers: []string{"external"}})
+		testkit.OK(t, err)
 		var runs []api.Occurrence
 		run := func(lasts time.Duration) {
 			o, err := client.RunTaskOn(ctx, "long", cut.Name, nil)

@@ -80,17 +80,15 @@ func TestRestoredLibraryRepublishesNewerFiles(t *testing.T) {
 		change(m, "people", "4")
 		change(m, "cleaned", "")
 		time.Sleep(2 * time.Minute)
-		if _, err := m.API().CleanLibrary(t.Context(), "documents", api.CleanSpec{Older: api.Duration(time.Minute)}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = m.API().CleanLibrary(t.Context(), "documents", api.CleanSpec{Older: api.Duration(time.Minute)})
+		testkit.OK(t, err)
 
 		// A node with the newest folder joins. Its newer file wins, but its copies of the files that users changed are set aside.
 		join := func(n *Node) {
 			t.Helper()
 			n.Config.Cluster.Join = []string{m.Host.IP() + ":14747"}
-			if _, err := setup.Join(t.Context(), n.Config, setup.JoinOptions{Token: r.JoinToken, Network: n.Host}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := setup.Join(t.Context(), n.Config, setup.JoinOptions{Token: r.JoinToken, Network: n.Host})
+			testkit.OK(t, err)
 			n.Start()
 			n.WaitReady()
 		}
@@ -121,9 +119,8 @@ func TestUploadRepairsLibraryRestoredWithoutFiles(t *testing.T) {
 		c := New(t, 1)
 		c.withLibrary("documents")
 		for path, text := range map[string]string{"a": "first", "b": "second"} {
-			if _, err := c.Node(1).putFile(t.Context(), "documents", path, text); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Node(1).putFile(t.Context(), "documents", path, text)
+			testkit.OK(t, err)
 		}
 		var backup bytes.Buffer
 		testkit.OK(t, c.Node(1).API().Snapshot(t.Context(), &backup))
@@ -146,9 +143,8 @@ func TestUploadRepairsLibraryRestoredWithoutFiles(t *testing.T) {
 			}
 		}
 		c.Eventually(time.Minute, "both files missing", missing("a", "b"))
-		if _, err := m.API().Upload(t.Context(), "documents", strings.NewReader("second"), -1); err != nil {
-			t.Fatal(err)
-		}
+		_, err = m.API().Upload(t.Context(), "documents", strings.NewReader("second"), -1)
+		testkit.OK(t, err)
 		c.Eventually(time.Second, "one file missing", missing("a"))
 		c.Eventually(2*time.Minute, "the other in its place", func() bool {
 			return maps.Equal(m.folder(), map[string]string{"b": "second"})
@@ -186,9 +182,7 @@ func TestRejoiningFolderSuppliesFilesAfterRecovery(t *testing.T) {
 		survivor.Crash()
 		yes := func(setup.Recovery) error { return nil }
 		_, err := setup.Recover(t.Context(), survivor.Config, setup.RecoverOptions{Network: survivor.Host, By: "root", Confirm: yes})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		survivor.Start()
 		survivor.WaitReady()
 		c.Eventually(time.Minute, "copy that takes files", func() bool {
@@ -202,9 +196,8 @@ func TestRejoiningFolderSuppliesFilesAfterRecovery(t *testing.T) {
 		n := c.Add()
 		n.Config.Library.Dir = c.Node(1).Config.Library.Dir
 		n.Config.Cluster.Join = []string{survivor.Host.IP() + ":14747"}
-		if _, err := setup.Join(t.Context(), n.Config, setup.JoinOptions{Token: token.Token, Network: n.Host}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = setup.Join(t.Context(), n.Config, setup.JoinOptions{Token: token.Token, Network: n.Host})
+		testkit.OK(t, err)
 		n.Start()
 		n.WaitReady()
 		want := map[string]string{"changed": "2", "new": "2", "since": "3"}

@@ -22,9 +22,8 @@ import (
 // withLibrary creates a library and waits until every node has a replica.
 func (c *Cluster) withLibrary(name string) {
 	c.T.Helper()
-	if _, err := c.Node(1).API().PutLibrary(c.T.Context(), name, api.LibrarySpec{}); err != nil {
-		c.T.Fatal(err)
-	}
+	_, err := c.Node(1).API().PutLibrary(c.T.Context(), name, api.LibrarySpec{})
+	testkit.OK(c.T, err)
 	c.Eventually(time.Minute, "a copy of the library on each node", func() bool {
 		l, err := c.Node(1).API().Library(c.T.Context(), name)
 		return err == nil && len(l.Carriers) == len(c.Up()) &&
@@ -75,9 +74,8 @@ func TestLibraryChangesReachEveryNodesFolder(t *testing.T) {
 		everywhere("sales/eu.csv", "one")
 
 		// A replaced file keeps its previous version.
-		if _, err := c.Node(3).putFile(t.Context(), "documents", "sales/eu.csv", strings.Repeat("two ", 1<<20)); err != nil {
-			t.Fatal(err)
-		}
+		_, err = c.Node(3).putFile(t.Context(), "documents", "sales/eu.csv", strings.Repeat("two ", 1<<20))
+		testkit.OK(t, err)
 		everywhere("sales/eu.csv", strings.Repeat("two ", 1<<20))
 		versions, err := c.Node(1).API().FileVersions(t.Context(), "documents", "sales/eu.csv")
 		if err != nil || len(versions.Items) != 2 {
@@ -112,9 +110,8 @@ func TestReturningNodeCatchesUpWithoutRevivingDeletedFiles(t *testing.T) {
 		c.withLibrary("documents")
 		put := func(path, text string) {
 			t.Helper()
-			if _, err := c.Node(1).putFile(t.Context(), "documents", path, text); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Node(1).putFile(t.Context(), "documents", path, text)
+			testkit.OK(t, err)
 		}
 		put("stays", "a")
 		put("goes", "b")
@@ -123,15 +120,12 @@ func TestReturningNodeCatchesUpWithoutRevivingDeletedFiles(t *testing.T) {
 		// While n3 is down, files change, and the record of a deletion is cleaned up.
 		c.Node(3).Crash()
 		_, err := c.Node(1).API().ChangeFiles(t.Context(), "documents", []api.FileChange{{Path: "goes", Delete: true}}, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		put("new", "c")
 		put("stays", "d")
 		time.Sleep(3 * time.Minute)
-		if _, err := c.Node(1).API().CleanLibrary(t.Context(), "documents", api.CleanSpec{Older: api.Duration(time.Minute)}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = c.Node(1).API().CleanLibrary(t.Context(), "documents", api.CleanSpec{Older: api.Duration(time.Minute)})
+		testkit.OK(t, err)
 		c.Node(3).Start()
 		c.Node(3).WaitReady()
 		c.Eventually(time.Minute, "what n3 missed", func() bool {
@@ -149,9 +143,8 @@ func TestUnmountedLibraryFolderIsNeitherFilledNorPublished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.withLibrary("documents")
-		if _, err := c.Node(1).putFile(t.Context(), "documents", "a", "a"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(1).putFile(t.Context(), "documents", "a", "a")
+		testkit.OK(t, err)
 		n := c.Node(2)
 		c.Eventually(time.Minute, "the file on n2", func() bool { return n.file("documents/a") == "a" })
 		dir := filepath.Join(n.Config.Library.Dir, "documents")
@@ -170,9 +163,8 @@ func TestUnmountedLibraryFolderIsNeitherFilledNorPublished(t *testing.T) {
 		c.Eventually(time.Minute, "the disk in its place", func() bool {
 			return os.RemoveAll(dir) == nil && os.Rename(dir+".unmounted", dir) == nil
 		})
-		if _, err := c.Node(1).putFile(t.Context(), "documents", "a", "b"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = c.Node(1).putFile(t.Context(), "documents", "a", "b")
+		testkit.OK(t, err)
 		c.Eventually(time.Minute, "the new version on n2", func() bool { return n.file("documents/a") == "b" })
 	})
 }
@@ -210,9 +202,8 @@ func TestBuiltInEngineSeesLibraryChangesAtOnce(t *testing.T) {
 		}
 		change := func(ch api.FileChange) {
 			t.Helper()
-			if _, err := c.Node(3).API().ChangeFiles(t.Context(), "documents", []api.FileChange{ch}, nil); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Node(3).API().ChangeFiles(t.Context(), "documents", []api.FileChange{ch}, nil)
+			testkit.OK(t, err)
 		}
 		shows("no document", "404 0")
 		first, err := c.Node(1).putFile(t.Context(), "documents", "people.csv", "name\nAda\n")
@@ -249,9 +240,8 @@ func TestEnginesAreNotifiedOfChangedFiles(t *testing.T) {
 		go func() { _ = app.Serve(ln) }()
 		defer app.Close()
 		c.withLibrary("documents")
-		if _, err := c.Node(1).putFile(t.Context(), "documents", "eu/a.csv", "x"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = c.Node(1).putFile(t.Context(), "documents", "eu/a.csv", "x")
+		testkit.OK(t, err)
 		want := fmt.Sprintf(`{"library":"documents","folder":%q,"paths":["eu/a.csv"]}`,
 			filepath.Join(c.Node(2).Config.Library.Dir, "documents"))
 		select {
@@ -272,9 +262,8 @@ func TestNodeThatStopsReplicatingKeepsItsFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		c.withLibrary("documents")
-		if _, err := c.Node(1).putFile(t.Context(), "documents", "a", "a"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(1).putFile(t.Context(), "documents", "a", "a")
+		testkit.OK(t, err)
 		c.Eventually(time.Minute, "the file on each node", func() bool {
 			return c.Node(2).file("documents/a") == "a" && c.Node(3).file("documents/a") == "a"
 		})

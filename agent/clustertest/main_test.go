@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // A duplicate key in a log line is ambiguous: programs would read one value and people the other.
@@ -22,12 +23,10 @@ func TestLogLinesHaveNoDuplicateKeys(t *testing.T) {
 		log := new(syncBuffer)
 		c := New(t, 3, func(n *Node) { n.Log = log })
 		l := c.WaitCentral()
-		if _, err := l.API().SetSetting(t.Context(), "log.level", "debug"); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := l.API().PutTask(t.Context(), "often", api.TaskSpec{Document: "sales", Every: api.Duration(time.Minute)}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.API().SetSetting(t.Context(), "log.level", "debug")
+		testkit.OK(t, err)
+		_, err = l.API().PutTask(t.Context(), "often", api.TaskSpec{Document: "sales", Every: api.Duration(time.Minute)})
+		testkit.OK(t, err)
 		time.Sleep(2 * time.Minute)
 		l.Crash()
 		c.WaitCentral(l)

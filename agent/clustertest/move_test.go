@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestMovedSessionKeepsItsUserAndSeat(t *testing.T) {
@@ -60,9 +61,8 @@ func TestMovedSessionKeepsItsUserAndSeat(t *testing.T) {
 		s := only(c.Node(1))
 		for _, n := range c.Up() {
 			if n.ID() != s.Engine.Node() {
-				if _, err := c.Node(1).API().Drain(t.Context(), n.Name, api.StateChange{}); err != nil {
-					t.Fatal(err)
-				}
+				_, err := c.Node(1).API().Drain(t.Context(), n.Name, api.StateChange{})
+				testkit.OK(t, err)
 			}
 		}
 		c.Settle()

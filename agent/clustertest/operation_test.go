@@ -120,10 +120,9 @@ func TestCARotationRevokesJoinTokens(t *testing.T) {
 		c := New(t, 1)
 		client, intruder := c.Node(1).API(), c.Add()
 		intruder.Config.Cluster.Join = []string{"10.0.0.1"}
-		if _, err := client.RotateCA(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		_, err := setup.Join(t.Context(), intruder.Config, setup.JoinOptions{Token: c.join, Network: intruder.Host})
+		_, err := client.RotateCA(t.Context())
+		testkit.OK(t, err)
+		_, err = setup.Join(t.Context(), intruder.Config, setup.JoinOptions{Token: c.join, Network: intruder.Host})
 		if refused, ok := errors.AsType[*pki.JoinError](err); !ok || refused.Code != pki.JoinRevoked {
 			t.Errorf("a join with the old token: %v, want it rejected as revoked", err)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/fsm"
@@ -297,9 +298,7 @@ func (x *orderCluster) recover() {
 	_, err := setup.Recover(x.T.Context(), best.Config, setup.RecoverOptions{
 		Network: best.Host, Confirm: func(setup.Recovery) error { return nil },
 	})
-	if err != nil {
-		x.T.Fatal(err)
-	}
+	testkit.OK(x.T, err)
 	best.Start()
 	best.WaitReady()
 	x.checkWritable("after usher recover", best)

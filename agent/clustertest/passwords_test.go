@@ -56,9 +56,8 @@ func TestPasswordSignInAndLockoutWorkAcrossDoors(t *testing.T) {
 		spec := api.ProviderChange{Secret: ldaptest.ServicePassword, ProviderSpec: api.ProviderSpec{
 			Kind: "ldap", URLs: []string{"ldap://127.0.0.1"}, BindName: ldaptest.ServiceName, Allow: []string{"group:finance"},
 		}}
-		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.PutProvider(ctx, "corp", spec)
+		testkit.OK(t, err)
 		got, err := client.TestProviderWith(ctx, "corp", api.ProviderTestUser{User: "ada", Password: "ada pass"})
 		if err != nil || !got.OK || !slices.Contains(got.Steps, "the password is correct") {
 			t.Errorf("TestProviderWith() = %+v, %v; want the password accepted", got, err)
@@ -97,9 +96,8 @@ func TestPasswordSignInAndLockoutWorkAcrossDoors(t *testing.T) {
 		}
 
 		// Local users sign in with the same form, even while the directory is unreachable, and are signed out when removed.
-		if _, err := client.PutUser(ctx, "night", api.UserChange{Groups: []string{"guests"}, Password: "night pass"}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.PutUser(ctx, "night", api.UserChange{Groups: []string{"guests"}, Password: "night pass"})
+		testkit.OK(t, err)
 		c.WaitSame()
 		directory.Lock(func() { directory.Deaf = true })
 		night := c.NewBrowser(c.Node(1))

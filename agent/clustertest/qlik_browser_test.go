@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/engine/qlik/qliktest"
 	"github.com/ushercluster/usher/agent/node/config"
@@ -57,9 +58,8 @@ func qlikCluster(t *testing.T, web func(n *Node) http.HandlerFunc, spec api.Appl
 	for i := 0; i < len(settings); i += 2 {
 		spec.Settings[settings[i]] = settings[i+1]
 	}
-	if _, err := c.Node(1).API().PutApplication(t.Context(), "bi", spec); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.Node(1).API().PutApplication(t.Context(), "bi", spec)
+	testkit.OK(t, err)
 	c.Settle()
 	return c
 }
@@ -106,9 +106,8 @@ func TestGrantsCoverQlikViewsDataRequests(t *testing.T) {
 			"sales": {Application: "bi", Document: "Sales*", To: []string{"signed-in"}},
 			"hr":    {Application: "bi", Document: "HR*", To: []string{"user:ada"}},
 		} {
-			if _, err := c.Node(1).API().PutGrant(c.T.Context(), name, g); err != nil {
-				c.T.Fatal(err)
-			}
+			_, err := c.Node(1).API().PutGrant(c.T.Context(), name, g)
+			testkit.OK(c.T, err)
 		}
 		c.Settle()
 		ada, ben := newQlikUser(c, "ada"), newQlikUser(c, "ben")
@@ -141,9 +140,8 @@ func TestEachQlikViewTabStaysOnItsEngine(t *testing.T) {
 	withQlikViewSettings(t, func(c *Cluster) {
 		for document, node := range map[string]string{"sales.qvw": "n1", "hr.qvw": "n2"} {
 			rule := api.RuleSpec{Resource: "bi:" + document, Condition: fmt.Sprintf("node.name == %q", node)}
-			if _, err := c.Node(1).API().PutRule(c.T.Context(), node, rule); err != nil {
-				c.T.Fatal(err)
-			}
+			_, err := c.Node(1).API().PutRule(c.T.Context(), node, rule)
+			testkit.OK(c.T, err)
 		}
 		c.Settle()
 		b, marks := newQlikUser(c, "ada"), map[string]string{}
@@ -247,9 +245,8 @@ func TestUserWithoutADomainRaisesAWarning(t *testing.T) {
 		expect("ada@corp.example", true)
 		expect("ada", false)
 		spec.Engines, spec.Settings["engine.identity_name"] = []string{"qlik*"}, `CORP\{name}`
-		if _, err := c.Node(1).API().PutApplication(t.Context(), "bi", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(1).API().PutApplication(t.Context(), "bi", spec)
+		testkit.OK(t, err)
 		expect("ada", true)
 	})
 }
@@ -277,14 +274,12 @@ func TestLicenseNotesWhenQlikApplicationUsesNoSeats(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client := New(t, 1).Node(1).API()
-		if _, err := client.ApplyLicense(t.Context(), api.LicenseSpec{Text: "NAMED_CALS;1", Serial: "1234", Control: "5678"}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.ApplyLicense(t.Context(), api.LicenseSpec{Text: "NAMED_CALS;1", Serial: "1234", Control: "5678"})
+		testkit.OK(t, err)
 		for _, seats := range []bool{false, true} {
 			spec := api.ApplicationSpec{Hosts: []string{"bi.example"}, Engines: []string{"qlik*"}, Seats: seats}
-			if _, err := client.PutApplication(t.Context(), "bi", spec); err != nil {
-				t.Fatal(err)
-			}
+			_, err := client.PutApplication(t.Context(), "bi", spec)
+			testkit.OK(t, err)
 			if l, err := client.License(t.Context()); err != nil || strings.Contains(fmt.Sprint(l.Notes), "--seats") == seats {
 				t.Errorf("with seats %t: notes %q, %v; want a note only without seats", seats, l.Notes, err)
 			}

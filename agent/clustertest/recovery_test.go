@@ -34,12 +34,10 @@ func TestSnapshotRestoresClusterAfterAllDisksAreLost(t *testing.T) {
 		// Configure a cluster, save a snapshot through a follower, and lose all machines.
 		c := New(t, 3)
 		l := c.WaitCentral()
-		if _, err := l.API().SetSetting(t.Context(), "session.scope", "document"); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := l.API().PutTask(t.Context(), "nightly", api.TaskSpec{Document: "sales", Cron: "0 3 * * *"}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.API().SetSetting(t.Context(), "session.scope", "document")
+		testkit.OK(t, err)
+		_, err = l.API().PutTask(t.Context(), "nightly", api.TaskSpec{Document: "sales", Cron: "0 3 * * *"})
+		testkit.OK(t, err)
 		c.succeeds(l.API().PutProvider(t.Context(), "corp", api.ProviderChange{
 			ProviderSpec: api.ProviderSpec{Issuer: "https://corp.example", ClientID: "usher", Allow: []string{oidc.Everybody}},
 		}))
@@ -86,9 +84,8 @@ func TestSnapshotRestoresClusterAfterAllDisksAreLost(t *testing.T) {
 		for range 2 {
 			n := c.Add()
 			n.Config.Cluster.Join = []string{m.Host.IP() + ":14747"}
-			if _, err := setup.Join(t.Context(), n.Config, setup.JoinOptions{Token: c.join, Network: n.Host}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := setup.Join(t.Context(), n.Config, setup.JoinOptions{Token: c.join, Network: n.Host})
+			testkit.OK(t, err)
 			n.Start()
 			n.WaitReady()
 		}
@@ -130,9 +127,8 @@ func TestSurvivorRecoversAfterTwoOfThreeDisksAreLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
 		l := c.WaitCentral()
-		if _, err := l.API().SetSetting(t.Context(), "session.scope", "document"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.API().SetSetting(t.Context(), "session.scope", "document")
+		testkit.OK(t, err)
 		time.Sleep(time.Second)
 		survivor := c.Node(3)
 		recover := func(confirm func(setup.Recovery) error) (setup.Recovery, error) {
@@ -162,9 +158,8 @@ func TestSurvivorRecoversAfterTwoOfThreeDisksAreLost(t *testing.T) {
 		}
 
 		// The survivor keeps a backup, and becomes a cluster of one with the old state.
-		if r, err = recover(yes); err != nil {
-			t.Fatal(err)
-		}
+		r, err = recover(yes)
+		testkit.OK(t, err)
 		if len(r.Others) != 2 || r.Others[0].Answers || r.Voters != 3 || r.Revision == 0 || r.LastIndex == 0 {
 			t.Errorf("Recover() = %+v, want three voters, two silent others, and the survivor's position", r)
 		}
@@ -181,9 +176,8 @@ func TestSurvivorRecoversAfterTwoOfThreeDisksAreLost(t *testing.T) {
 			t.Errorf("scope %q, %d nodes, %d removed, revision %d after %d; want document, 1, 2 and a later revision",
 				fsm.SessionScope.In(v), len(v.Nodes()), len(v.RemovedNodes()), v.Revision(), r.Revision)
 		}
-		if _, err := survivor.API().SetSetting(t.Context(), "session.scope", "browser"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = survivor.API().SetSetting(t.Context(), "session.scope", "browser")
+		testkit.OK(t, err)
 
 		// A node that was considered lost comes back, and exits because it was removed.
 		c.Node(1).Start()
@@ -201,9 +195,8 @@ func TestSurvivorRecoversAfterTwoOfThreeDisksAreLost(t *testing.T) {
 		for range 2 {
 			n := c.Add()
 			n.Config.Cluster.Join = []string{survivor.Host.IP() + ":14747"}
-			if _, err := setup.Join(t.Context(), n.Config, setup.JoinOptions{Token: c.join, Network: n.Host}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := setup.Join(t.Context(), n.Config, setup.JoinOptions{Token: c.join, Network: n.Host})
+			testkit.OK(t, err)
 			n.Start()
 			n.WaitReady()
 		}
@@ -277,9 +270,8 @@ func TestInterruptedRecoveryCanBeFinished(t *testing.T) {
 func (n *Node) keepThreeSnapshots(t *testing.T) {
 	t.Helper()
 	for key, value := range map[string]string{"snapshot.interval": "4m", "snapshot.keep": "3"} {
-		if _, err := n.API().SetSetting(t.Context(), key, value); err != nil {
-			t.Fatal(err)
-		}
+		_, err := n.API().SetSetting(t.Context(), key, value)
+		testkit.OK(t, err)
 	}
 }
 
@@ -311,9 +303,8 @@ func TestAutomaticSnapshotsFollowIntervalAndRetentionSettings(t *testing.T) {
 		if s.Header.Unconfirmed || time.Since(s.Header.Taken) > 8*time.Minute || fsm.TextKey(fsm.SnapshotKeep).In(s.State.View()) != "3" {
 			t.Errorf("the newest snapshot has the header %+v, want a recent, confirmed one with the settings", s.Header)
 		}
-		if _, err := n.API().SetSetting(t.Context(), "snapshot.interval", "0s"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = n.API().SetSetting(t.Context(), "snapshot.interval", "0s")
+		testkit.OK(t, err)
 		time.Sleep(12 * time.Minute)
 		if again := saved(); len(again) != 3 || again[2] != files[2] {
 			t.Errorf("with snapshot.interval = 0, the files are %v, want no new one", again)
@@ -333,8 +324,7 @@ func TestFutureDatedSnapshotsDoNotDisplaceNewOnes(t *testing.T) {
 			name := n.Agent.ID().Short() + "-" + time.Now().AddDate(0, 0, day).UTC().Format("20060102T150405Z") + ".usher-snapshot"
 			testkit.OK(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 		}
-		time.Sleep(13*time.Minute + 30*time.Second) // between two rounds of the saver
-		synctest.Wait()
+		synctest.Sleep(13*time.Minute + 30*time.Second) // between two rounds of the saver
 		files := n.savedSnapshots(t)
 		if len(files) != 3 {
 			t.Fatalf("the snapshots are %v, want three", files)
@@ -348,8 +338,7 @@ func TestFutureDatedSnapshotsDoNotDisplaceNewOnes(t *testing.T) {
 		// An unwritable directory is reported while it lasts.
 		testkit.OK(t, os.RemoveAll(dir))
 		testkit.OK(t, os.WriteFile(dir, nil, 0o600))
-		time.Sleep(5 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(5 * time.Minute)
 		warned := func() bool {
 			st, err := n.API().Status(t.Context())
 			return err == nil && strings.Contains(strings.Join(st.Warnings, "\n"), "cannot save snapshots")

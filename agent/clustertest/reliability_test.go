@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -29,12 +30,9 @@ func TestClusterSurvivesLossOfMinority(t *testing.T) {
 				c.Net.SetDelay(time.Millisecond)
 				ctx, central := t.Context(), c.WaitCentral()
 				_, err := central.API().PutTask(ctx, "load", api.TaskSpec{Document: "sales", Triggers: []string{"external"}})
-				if err != nil {
-					t.Fatal(err)
-				}
-				if _, err := central.API().CreateToken(ctx, api.TokenSpec{Name: "robot", Role: "admin"}); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
+				_, err = central.API().CreateToken(ctx, api.TokenSpec{Name: "robot", Role: "admin"})
+				testkit.OK(t, err)
 
 				// A minority crashes right after the last write is acknowledged.
 				set(t, central, "door.show_node", "true")
@@ -257,9 +255,8 @@ func TestTaskAttemptsStartAtMostOnceDespiteCrashes(t *testing.T) {
 			Document: "sales", Every: api.Duration(every), Attempts: 3,
 			Timeout: api.Duration(time.Minute), CatchUp: api.Duration(5 * time.Minute),
 		}
-		if _, err := c.Node(1).API().PutTask(t.Context(), "t", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(1).API().PutTask(t.Context(), "t", spec)
+		testkit.OK(t, err)
 		nextStart := func() (n *Node) {
 			t.Helper()
 			select {
@@ -294,9 +291,8 @@ func TestTaskAttemptsStartAtMostOnceDespiteCrashes(t *testing.T) {
 
 		// Every due time has exactly one finished record.
 		central = c.WaitCentral()
-		if _, err := central.API().PauseTask(t.Context(), "t", "the test ends"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = central.API().PauseTask(t.Context(), "t", "the test ends")
+		testkit.OK(t, err)
 		c.Eventually(3*time.Minute, "end of every occurrence", central.EndHeldRuns)
 		// How many due times the faults cost depends on where the runs were placed, so there is no ratio to check.
 		if succeeded, all := checkHistory(t, central, "t", every); succeeded < 5 {

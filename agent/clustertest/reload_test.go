@@ -51,9 +51,8 @@ func (w *reloadCluster) task(name string, spec api.TaskSpec) {
 	if len(spec.Triggers) == 0 {
 		spec.Triggers = []string{"external"}
 	}
-	if _, err := w.Up()[0].API().PutTask(w.T.Context(), name, spec); err != nil {
-		w.T.Fatal(err)
-	}
+	_, err := w.Up()[0].API().PutTask(w.T.Context(), name, spec)
+	testkit.OK(w.T, err)
 }
 
 // run runs a task and returns the finished occurrence.
@@ -124,9 +123,8 @@ func TestReloadPublishesOnlyPermittedFilesOnSuccess(t *testing.T) {
 			return nil
 		})
 		for path, text := range map[string]string{"sales.qvw": "old", "kept.csv": "kept"} {
-			if _, err := w.Node(1).putFile(t.Context(), "documents", path, text); err != nil {
-				t.Fatal(err)
-			}
+			_, err := w.Node(1).putFile(t.Context(), "documents", path, text)
+			testkit.OK(t, err)
 		}
 		w.awaitFile("kept.csv", "kept")
 
@@ -214,9 +212,8 @@ func TestReloadOnCrashingNodePublishesAllOrNothing(t *testing.T) {
 			}
 			return errors.Join(err, n.write("a.qvw", fmt.Sprint("run ", q.Fence)), n.write("b.qvd", fmt.Sprint("run ", q.Fence)))
 		})
-		if _, err := w.Node(1).putFile(t.Context(), "documents", "a.qvw", "old"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := w.Node(1).putFile(t.Context(), "documents", "a.qvw", "old")
+		testkit.OK(t, err)
 		w.awaitFile("a.qvw", "old")
 		w.task("load", api.TaskSpec{Document: "a.qvw", Attempts: 1, Writes: []string{"documents/a.qvw", "documents/b.qvd"}})
 		text, there, published := "old", "", 0

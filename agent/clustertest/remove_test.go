@@ -49,8 +49,7 @@ func TestForcedRemovalMayLoseTheQuorum(t *testing.T) {
 		c.WaitCentral()
 		client := stays.API()
 		err := client.RemoveNode(t.Context(), goes.Name, false)
-		var refused *api.Problem
-		if !errors.As(err, &refused) || refused.Code != api.Code(fsm.CodeState) {
+		if refused, ok := errors.AsType[*api.Problem](err); !ok || refused.Code != api.Code(fsm.CodeState) {
 			t.Fatalf("RemoveNode without force: %v, want the code state", err)
 		}
 		testkit.OK(t, client.RemoveNode(t.Context(), goes.Name, true))

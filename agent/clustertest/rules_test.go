@@ -22,9 +22,7 @@ func TestRulesRestrictWhereSessionsOpen(t *testing.T) {
 
 		// A rule keeps matching documents off the central node.
 		_, err := client.PutRule(ctx, "off-central", api.RuleSpec{Resource: "App_*", Condition: "node.is_central == false"}, api.IfAbsent())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		c.Settle()
 		for i := range 12 {
 			if _, node, _ := ask(t, c, c.Node(1+i%3), "", "/doc/App_1"); node == central.Name || node == "" {
@@ -49,9 +47,8 @@ func TestRulesRestrictWhereSessionsOpen(t *testing.T) {
 		}
 
 		// A rule that allows no engine refuses users.
-		if _, err := client.PutRule(ctx, "nowhere", api.RuleSpec{Resource: "App_2", Condition: "false"}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.PutRule(ctx, "nowhere", api.RuleSpec{Resource: "App_2", Condition: "false"})
+		testkit.OK(t, err)
 		c.Settle()
 		status, node, code := ask(t, c, c.Node(3), "", "/doc/App_2")
 		if status != http.StatusServiceUnavailable || code != "no_engine_allowed" {

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // With one named seat, the first member who signs in has it at all doors. The second one gets it when the first has left the group.
@@ -74,9 +75,8 @@ func TestSignInCookieKeepsGroupThatGrantsSeat(t *testing.T) {
 		c := New(t, 2)
 		provider := c.EnableSignIn("license.assign", "none")
 		ctx, client := t.Context(), c.Node(2).API()
-		if _, err := client.PutSeatGroup(ctx, "finance"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.PutSeatGroup(ctx, "finance")
+		testkit.OK(t, err)
 		c.Settle()
 		// The cookie cannot hold all of these groups.
 		var groups []string

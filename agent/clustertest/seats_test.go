@@ -19,9 +19,8 @@ import (
 // license applies a license and waits until all nodes have it.
 func (c *Cluster) license(text string) {
 	c.T.Helper()
-	if _, err := c.Up()[0].API().ApplyLicense(c.T.Context(), api.LicenseSpec{Text: text, Serial: "1234", Control: "5678"}); err != nil {
-		c.T.Fatal(err)
-	}
+	_, err := c.Up()[0].API().ApplyLicense(c.T.Context(), api.LicenseSpec{Text: text, Serial: "1234", Control: "5678"})
+	testkit.OK(c.T, err)
 	c.WaitSame()
 }
 
@@ -157,9 +156,8 @@ func TestIsolatedNodeAdmitsOnlyAssignedAndLeasedSeats(t *testing.T) {
 		c := newClusterWithNamedUsers(t)
 		set(t, c.Node(1), "license.assign", "none")
 		c.license("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nSESSION_CALS;32")
-		if _, err := c.Node(1).API().AssignSeat(t.Context(), api.SeatSpec{User: "ann"}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(1).API().AssignSeat(t.Context(), api.SeatSpec{User: "ann"})
+		testkit.OK(t, err)
 		inside := c.namedUser("inside")
 		// The session must be on n1. If it were elsewhere, the isolated door would hold it for a minute; see ADR 0107.
 		c.setStates("active", "draining", "draining")

@@ -165,9 +165,8 @@ func TestDrainPreservesUsersSelections(t *testing.T) {
 	whileUsersWork(t, 0, func(c *Cluster, n *Node, sessions []api.Session) {
 		client := c.Node(1).API()
 		drain := func(deadline time.Duration) {
-			if _, err := client.Drain(c.T.Context(), n.Name, api.StateChange{Deadline: api.Duration(deadline)}); err != nil {
-				c.T.Fatal(err)
-			}
+			_, err := client.Drain(c.T.Context(), n.Name, api.StateChange{Deadline: api.Duration(deadline)})
+			testkit.OK(c.T, err)
 		}
 		drain(0)
 		var moves sync.WaitGroup
@@ -200,9 +199,8 @@ func TestDrainDeadlineWaitsForSessionMoveInProgress(t *testing.T) {
 		a := newWebSocketUser(c, "ada", c.Up()...)
 		a.choose("north")
 		s := sessionsMatching(c, api.SessionFilter{Application: "bi"})[0]
-		if _, err := client.Drain(ctx, s.Node.Name, api.StateChange{Deadline: api.Duration(time.Second)}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.Drain(ctx, s.Node.Name, api.StateChange{Deadline: api.Duration(time.Second)})
+		testkit.OK(t, err)
 		body, upload := io.Pipe()
 		defer upload.Close()
 		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, c.Node(1).Door()+"/doc/sales", body) // the URL is valid
@@ -215,7 +213,7 @@ func TestDrainDeadlineWaitsForSessionMoveInProgress(t *testing.T) {
 		_, _ = upload.Write([]byte("a="))
 		time.Sleep(500 * time.Millisecond)
 		began := time.Now()
-		_, err := client.MoveSession(ctx, s.ID, api.SessionMove{From: s.Engine})
+		_, err = client.MoveSession(ctx, s.ID, api.SessionMove{From: s.Engine})
 		if took := time.Since(began); err != nil || took < 2*time.Second {
 			t.Errorf("MoveSession took %s and returned %v, want a success after at least 2s", took, err)
 		}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -828,9 +829,8 @@ func (c *clusterWithEngines) forgetsOldRuns(n *Node) bool {
 func (c *clusterWithEngines) tagNodes() {
 	for _, n := range c.nodes {
 		tags := []string{n.Name}
-		if _, err := c.apis[n.Name].UpdateNode(c.T.Context(), n.Name, api.NodeUpdate{Tags: &tags}); err != nil {
-			c.T.Fatal(err)
-		}
+		_, err := c.apis[n.Name].UpdateNode(c.T.Context(), n.Name, api.NodeUpdate{Tags: &tags})
+		testkit.OK(c.T, err)
 		c.engines[n.Name].reloadTime.Store(int64(500 * time.Millisecond))
 	}
 }

@@ -78,9 +78,8 @@ func TestDoorsSendConfiguredFrameAncestors(t *testing.T) {
 			Hosts: []string{"wiki.localhost"}, Engines: []string{"wiki"},
 			Settings: map[string]string{"sign_in.frames": "https://*.shop.example"},
 		}
-		if _, err := client.PutApplication(t.Context(), "wiki", wiki); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.PutApplication(t.Context(), "wiki", wiki)
+		testkit.OK(t, err)
 		s.Settle()
 		for door := range s.up {
 			for host, want := range map[string]string{
@@ -208,9 +207,8 @@ func TestUnreachableDirectoryIsReportedByEveryNode(t *testing.T) {
 		for name, spec := range map[string]api.ProviderSpec{
 			"corp": {Kind: "ldap", URLs: []string{"ldap://127.0.0.1"}, Allow: []string{oidc.Everybody}}, "own": {Kind: "local"},
 		} {
-			if _, err := c.Node(1).API().PutProvider(ctx, name, api.ProviderChange{ProviderSpec: spec}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Node(1).API().PutProvider(ctx, name, api.ProviderChange{ProviderSpec: spec})
+			testkit.OK(t, err)
 		}
 		c.requireSignIn()
 		check := func(want int) {

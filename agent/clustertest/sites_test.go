@@ -16,6 +16,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/fsm"
@@ -86,9 +87,8 @@ func newMultiSiteCluster(t *testing.T, layout string, rtt, election time.Duratio
 func (w multiSiteCluster) tag(n *Node, site string) {
 	w.T.Helper()
 	w.site[n.Name] = site
-	if _, err := n.API().UpdateNode(w.T.Context(), n.Name, api.NodeUpdate{Tags: &[]string{fsm.SiteTagPrefix + site}}); err != nil {
-		w.T.Fatal(err)
-	}
+	_, err := n.API().UpdateNode(w.T.Context(), n.Name, api.NodeUpdate{Tags: &[]string{fsm.SiteTagPrefix + site}})
+	testkit.OK(w.T, err)
 }
 
 // cutOff cuts all links of a site, and returns a node outside it.

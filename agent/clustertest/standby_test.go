@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -170,9 +171,8 @@ func TestManualStandbyReplacesFailedOrDrainedNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, 3)
-		if _, err := c.Node(1).API().Standby(t.Context(), "n3", api.StateChange{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Node(1).API().Standby(t.Context(), "n3", api.StateChange{})
+		testkit.OK(t, err)
 		c.WaitSame()
 
 		// A short restart activates no standby.
@@ -202,13 +202,11 @@ func TestManualStandbyReplacesFailedOrDrainedNode(t *testing.T) {
 		}
 
 		// A standby also replaces a draining node, unless that standby was itself drained.
-		if _, err := at.API().Drain(t.Context(), "n2", api.StateChange{Reason: "new disk"}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = at.API().Drain(t.Context(), "n2", api.StateChange{Reason: "new disk"})
+		testkit.OK(t, err)
 		awaitStates(c, at, 5*time.Second, "n1 active, n2 standby (drained), n3 active")
-		if _, err := at.API().Drain(t.Context(), "n3", api.StateChange{}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = at.API().Drain(t.Context(), "n3", api.StateChange{})
+		testkit.OK(t, err)
 		time.Sleep(time.Minute)
 		if got := states(at); got != "n1 active, n2 standby (drained), n3 draining" {
 			t.Errorf("the states are %s, want the drained n2 to stay on standby", got)

@@ -48,13 +48,11 @@ func TestDrainWaitsForRuns(t *testing.T) {
 				c, run := reloadingOnSecond(t)
 				ctx, client := t.Context(), c.Node(1).API()
 				if tt.replace {
-					if _, err := client.Standby(ctx, "n1", api.StateChange{}); err != nil {
-						t.Fatal(err)
-					}
+					_, err := client.Standby(ctx, "n1", api.StateChange{})
+					testkit.OK(t, err)
 				}
-				if _, err := client.Drain(ctx, "n2", tt.change); err != nil {
-					t.Fatal(err)
-				}
+				_, err := client.Drain(ctx, "n2", tt.change)
+				testkit.OK(t, err)
 				time.Sleep(tt.lasts - 2*time.Second)
 				if n, err := client.Node(ctx, "n2"); err != nil || n.State != peer.StateDraining || !slices.Equal(n.Runs, []string{run}) {
 					t.Errorf("during the run the node is %s with the runs %q, %v; want draining with that run", n.State, n.Runs, err)
@@ -87,9 +85,8 @@ func TestStoppingNodeGetsNoRuns(t *testing.T) {
 		c.Node(3).cancel()
 		<-c.Node(3).Agent.Stopping()
 		spec := api.TaskSpec{Document: "sales", Triggers: []string{"external"}}
-		if _, err := client.PutTask(ctx, "early", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.PutTask(ctx, "early", spec)
+		testkit.OK(t, err)
 		// Request a run on n3 before gossip has told the central node that n3 is stopping.
 		early, err := client.RunTaskOn(ctx, "early", "n3", nil)
 		testkit.OK(t, err)
@@ -101,9 +98,8 @@ func TestStoppingNodeGetsNoRuns(t *testing.T) {
 		var runs []string
 		// Together with the early run, these make six runs, so an even spread would give n3 two of them.
 		for _, name := range []string{"a", "b", "c", "d", "e"} {
-			if _, err := client.PutTask(ctx, name, spec); err != nil {
-				t.Fatal(err)
-			}
+			_, err := client.PutTask(ctx, name, spec)
+			testkit.OK(t, err)
 			o, err := client.RunTaskOn(ctx, name, "", nil)
 			testkit.OK(t, err)
 			runs = append(runs, o.ID)

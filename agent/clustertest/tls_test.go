@@ -99,9 +99,8 @@ func TestHTTP2CanBeDisabledPerApplicationOrCluster(t *testing.T) {
 				t.Errorf("%s on a connection to %s: %s, want %s", r.host, r.connection, got, r.want)
 			}
 		}
-		if _, err := n.API().SetSetting(t.Context(), "door.http2", "false"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := n.API().SetSetting(t.Context(), "door.http2", "false")
+		testkit.OK(t, err)
 		c.Settle()
 		if got := get("new.example", "new.example"); got != "HTTP/1.1 404" {
 			t.Errorf("with HTTP/2 disabled for the cluster: %s, want HTTP/1.1 404", got)
@@ -118,9 +117,8 @@ func TestHTTPSRedirectUsesThePublicPort(t *testing.T) {
 		})
 		n := c.Node(1)
 		testkit.OK(t, editApplication("bi", "bi.example", "bi*", "door.public_port", "9443")(t.Context(), n.API()))
-		if _, err := n.API().SetSetting(t.Context(), "door.public_port", "443"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := n.API().SetSetting(t.Context(), "door.public_port", "443")
+		testkit.OK(t, err)
 		c.Settle()
 		for host, want := range map[string]string{
 			"bi.example:9080": "https://bi.example:9443/a?b", "other.example:9080": "https://other.example/a?b",

@@ -17,9 +17,8 @@ func TestScopedTokenAllowsOnlyItsDocuments(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.API.Listen = n.Host.IP() + ":14748" })
 		ctx, root := t.Context(), c.Node(1).API()
 		for _, name := range []string{"sales", "hr"} {
-			if _, err := root.PutTask(ctx, name, api.TaskSpec{Document: name, Every: api.Duration(24 * time.Hour)}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := root.PutTask(ctx, name, api.TaskSpec{Document: name, Every: api.Duration(24 * time.Hour)})
+			testkit.OK(t, err)
 		}
 		made, err := root.CreateToken(ctx, api.TokenSpec{Name: "reloads", Role: "runner", Documents: []string{"sales*"}})
 		testkit.OK(t, err)

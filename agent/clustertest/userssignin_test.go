@@ -24,9 +24,8 @@ func TestSignInLastsUntilRevokedOrExpired(t *testing.T) {
 		// The provider's test detects a wrong client secret.
 		spec := providerSpec()
 		spec.Secret = "other"
-		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.PutProvider(ctx, "corp", spec)
+		testkit.OK(t, err)
 		set(t, c.Node(1), "sign_in.url", signInURL)
 		set(t, c.Node(1), "sign_in.provider", "corp")
 		c.WaitSame()
@@ -34,9 +33,8 @@ func TestSignInLastsUntilRevokedOrExpired(t *testing.T) {
 			t.Errorf("TestProvider with a wrong secret = %+v, %v; want a problem with the secret", got, err)
 		}
 		spec.Secret = "secret"
-		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.PutProvider(ctx, "corp", spec)
+		testkit.OK(t, err)
 		if got, err := client.TestProvider(ctx, "corp"); err != nil || !got.OK {
 			t.Errorf("TestProvider with the right secret = %+v, %v; want OK", got, err)
 		}
@@ -92,17 +90,15 @@ func TestSignInLastsUntilRevokedOrExpired(t *testing.T) {
 		signedOut("signed out by the provider")
 		signIn()
 		spec.Secret, spec.Allow = "", []string{"group:admins"}
-		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.PutProvider(ctx, "corp", spec)
+		testkit.OK(t, err)
 		c.Settle()
 		signedOut("no longer allowed")
 
 		// The removal of a node signs her out too, because that node knows the keys of the sign-in cookies.
 		spec.Allow = []string{"group:finance"}
-		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
-			t.Fatal(err)
-		}
+		_, err = client.PutProvider(ctx, "corp", spec)
+		testkit.OK(t, err)
 		c.Settle()
 		signIn()
 		testkit.OK(t, c.Node(1).API().RemoveNode(ctx, "n3", false))

@@ -191,9 +191,8 @@ func TestNodeStateChangesAndCARotationDemoteNoVoter(t *testing.T) {
 					testkit.OK(t, change.do())
 					check(string(change.state))
 				}
-				if _, err := client.RotateCA(t.Context()); err != nil {
-					t.Fatal(err)
-				}
+				_, err := client.RotateCA(t.Context())
+				testkit.OK(t, err)
 				c.Eventually(time.Minute, "end of the replacement", func() bool {
 					return authority(t, central).Phase == string(fsm.CADone)
 				})

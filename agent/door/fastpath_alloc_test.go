@@ -221,9 +221,8 @@ func (p *doorPair) visitorWith(tb testing.TB, at int, header, fields string) *re
 	c, err := net.Dial("tcp", p.users[at].Addr().String())
 	testkit.OK(tb, err)
 	tb.Cleanup(func() { _ = c.Close() })
-	if _, err := c.Write([]byte(header)); err != nil {
-		tb.Fatal(err)
-	}
+	_, err = c.Write([]byte(header))
+	testkit.OK(tb, err)
 	v := &repeatClient{tb: tb, c: c, buf: make([]byte, 8<<10)}
 	v.request = []byte("GET /doc/sales/x HTTP/1.1\r\nHost: app\r\n" + fields + "\r\n")
 	first := string(v.visit())
@@ -242,9 +241,8 @@ func (p *doorPair) visitorWith(tb testing.TB, at int, header, fields string) *re
 
 // visit sends a request and returns the response, which is valid until the next call.
 func (v *repeatClient) visit() []byte {
-	if _, err := v.c.Write(v.request); err != nil {
-		v.tb.Fatal(err)
-	}
+	_, err := v.c.Write(v.request)
+	testkit.OK(v.tb, err)
 	for at := 0; ; {
 		n, err := v.c.Read(v.buf[at:])
 		if at += n; err != nil {

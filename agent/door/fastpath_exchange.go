@@ -184,8 +184,7 @@ func (x *fastPath) readHead(w *upstream.BorrowedConn) (*http1.Response, error) {
 // failed handles an error that occurred before the response headers arrived. sent means that the engine may have received the
 // request.
 func (x *fastPath) failed(w *upstream.BorrowedConn, err error, sent bool) bool {
-	var gone *clientError
-	if errors.As(err, &gone) {
+	if _, ok := errors.AsType[*clientError](err); ok {
 		_, _ = w.Failed(x.d.life.ctx, err, sent) // the client has disconnected
 		return x.ended(err)
 	}

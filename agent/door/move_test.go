@@ -150,8 +150,7 @@ func TestImpossibleMoveIsExplainedAndClosesNothing(t *testing.T) {
 				time.Sleep(2 * time.Second)
 				refused := func(want string, among ...*node) {
 					_, err := s.moveOnRequest(owner, among...)
-					var why *NotMovedError
-					if !errors.As(err, &why) || !strings.HasSuffix(why.Text, want) || why.Gone {
+					if why, ok := errors.AsType[*NotMovedError](err); !ok || !strings.HasSuffix(why.Text, want) || why.Gone {
 						t.Errorf("move = %v, want %q", err, want)
 					}
 				}
@@ -214,9 +213,8 @@ func TestOldCookieFindsSessionAfterManyMoves(t *testing.T) {
 		old, id := b.late(), at.door.Sessions(nil)[0].ID
 		for i := range 12 {
 			to := s.others(at)[i%2]
-			if _, err := s.moveOnRequest(at, to); err != nil {
-				t.Fatal(err)
-			}
+			_, err := s.moveOnRequest(at, to)
+			testkit.OK(t, err)
 			if at = to; i%5 == 4 {
 				b.ok(s.nodes[i%3], "/")
 			}
@@ -353,9 +351,8 @@ func TestTargetOfUnconfirmedMoveDoesNotServeSession(t *testing.T) {
 		b, first := s.bound()
 		defer b.closeConnections()
 		old, owner := b.late(), s.others(first)[0]
-		if _, err := s.moveOnRequest(first, owner); err != nil {
-			t.Fatal(err)
-		}
+		_, err := s.moveOnRequest(first, owner)
+		testkit.OK(t, err)
 		_, c, err := owner.door.prepareMove(owner.door.Sessions(nil)[0].ID)
 		testkit.OK(t, err)
 		c.Engine, c.Attempt = first.engine.id.Name(), 1
@@ -374,9 +371,8 @@ func TestTargetOfUnconfirmedMoveDoesNotServeSession(t *testing.T) {
 			}
 		}
 		everywhere(owner)
-		if _, err := owner.door.MoveSession(context.Background(), c.Session, first.engine.id, ending.Moved); err != nil {
-			t.Fatal(err)
-		}
+		_, err = owner.door.MoveSession(context.Background(), c.Session, first.engine.id, ending.Moved)
+		testkit.OK(t, err)
 		everywhere(first)
 	})
 }

@@ -124,9 +124,8 @@ func TestLateMoveAttemptDoesNotUndoLaterMove(t *testing.T) {
 		},
 		"it has moved on": func(s *testCluster, _ *browser, from, to *node) *node {
 			next := s.others(from)[1]
-			if _, err := s.moveOnRequest(to, next); err != nil {
-				s.t.Fatal(err)
-			}
+			_, err := s.moveOnRequest(to, next)
+			testkit.OK(s.t, err)
 			return next
 		},
 	} {
@@ -135,9 +134,8 @@ func TestLateMoveAttemptDoesNotUndoLaterMove(t *testing.T) {
 			defer b.closeConnections()
 			to := s.others(owner)[0]
 			here, late := s.firstAttempt(owner, to)
-			if _, err := s.moveOnRequest(owner, to); err != nil {
-				t.Fatal(err)
-			}
+			_, err := s.moveOnRequest(owner, to)
+			testkit.OK(t, err)
 			leave = func() {}
 			now := meanwhile(s, b, owner, to)
 			defer leave()

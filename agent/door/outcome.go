@@ -109,8 +109,7 @@ func (d *Door) recordBroken(p *reply, engine peer.EngineID, err error) {
 	}
 	p.cause = err
 	kind := "answer_cut"
-	var c *clientError
-	if errors.As(err, &c) || p.r.Context().Err() != nil {
+	if _, ok := errors.AsType[*clientError](err); ok || p.r.Context().Err() != nil {
 		kind = "client_gone"
 	}
 	d.recordTruncated(engine, kind, err)

@@ -82,9 +82,8 @@ func TestIdleHTTP2ConnectionClosesAfterKeepAlive(t *testing.T) {
 			})
 			conn := s.dialHTTP2(s.nodes[0])
 			defer conn.Close()
-			if _, _, err := conn.ask(get("/")); err != nil {
-				t.Fatal(err)
-			}
+			_, _, err := conn.ask(get("/"))
+			testkit.OK(t, err)
 			began := time.Now()
 			for {
 				f, err := conn.frames.ReadFrame()

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/session"
 )
 
@@ -65,9 +66,8 @@ func TestStateIsRestoredBeforeAnyRequestIsServed(t *testing.T) {
 		}
 		visit(b, from)
 		s.only(to)
-		if _, err := s.moveOnRequest(from, to); err != nil {
-			s.t.Fatal(err)
-		}
+		_, err := s.moveOnRequest(from, to)
+		testkit.OK(s.t, err)
 		var requests sync.WaitGroup
 		for _, at := range s.nodes {
 			tab := b.late()

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
@@ -266,9 +267,8 @@ func signInAtAPath(t *testing.T, change func(rest *Settings)) {
 		v.lands(wikiURL + "/wiki/page?x")
 		b := v.at(wikiURL)
 		kept := b.cookies[passCookie]
-		if _, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil {
-			t.Fatal(err)
-		}
+		_, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", "")
+		testkit.OK(t, err)
 		b.cookies[passCookie] = kept
 		if a := b.get(s.nodes[1], "/wiki/data"); a.status != http.StatusUnauthorized {
 			t.Errorf("signed out: %d, want 401", a.status)

@@ -442,9 +442,8 @@ func TestClientThatStopsReadingAfterPauseIsDisconnected(t *testing.T) {
 		defer c.Close()
 		began := time.Now()
 		fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\n\r\n", b.cookies[cookieName])
-		if _, err := bufio.NewReader(c).ReadString('\n'); err != nil {
-			t.Fatal(err)
-		}
+		_, err = bufio.NewReader(c).ReadString('\n')
+		testkit.OK(t, err)
 		if took := (<-ended).Sub(began) - time.Hour; took < 30*time.Second || took > 2*time.Minute {
 			t.Errorf("the engine's write failed after %s, want 30s to 2m", took)
 		}

@@ -262,8 +262,7 @@ func TestStreamsEndWhenTheirNetworkIsDisallowed(t *testing.T) {
 		}
 		time.Sleep(3 * time.Second)
 		s.change(func(c *Settings) { c.AllowNetworks = prefixes("10.9.0.0/16") })
-		time.Sleep(2 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Second)
 		for _, w := range open[false] {
 			select {
 			case <-w.code:

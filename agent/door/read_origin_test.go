@@ -136,9 +136,8 @@ func TestCrossSiteWebSocketGetsItsOwnSession(t *testing.T) {
 				nd.engine.on(echo)
 			}
 			delete(b.cookies, hostPrefix+cookieName)
-			if _, err := b.opens(s.nodes[0], c.origin, "app.example.test"); err != nil {
-				t.Fatal(err)
-			}
+			_, err := b.opens(s.nodes[0], c.origin, "app.example.test")
+			testkit.OK(t, err)
 			if got := s.sessions() - before + 1; got != c.want {
 				t.Errorf("from %s: %d sessions, want %d", c.origin, got, c.want)
 			}

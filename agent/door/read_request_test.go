@@ -431,9 +431,8 @@ func (s *testCluster) exchange(nd *node, request string) (statuses []int, closed
 	testkit.OK(s.t, err)
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(10 * time.Second))
-	if _, err := io.WriteString(c, request); err != nil {
-		s.t.Fatal(err)
-	}
+	_, err = io.WriteString(c, request)
+	testkit.OK(s.t, err)
 	br := bufio.NewReader(c)
 	for {
 		resp, err := http.ReadResponse(br, nil)
@@ -503,8 +502,7 @@ func TestDisconnectInsideAChunkIsNotABadRequest(t *testing.T) {
 		_, _ = io.WriteString(c, "POST /upload HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nabc")
 		synctest.Wait()
 		_ = c.Close()
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if log := s.access.String(); !strings.Contains(log, "/upload") || strings.Contains(log, `"status":400`) {
 			t.Errorf("the access log has %s, want the upload without status 400", log)
 		}

@@ -361,8 +361,7 @@ func TestTokenEndsWhenRevokedOrExpired(t *testing.T) {
 			w.say(t, "hello")
 			b.ok(s.nodes[1], "/data", "X-Usher-Token", exportToken)
 			end(s)
-			time.Sleep(2 * time.Second)
-			synctest.Wait()
+			synctest.Sleep(2 * time.Second)
 			if a := b.get(s.nodes[1], "/data", "X-Usher-Token", exportToken); a.status != http.StatusUnauthorized || len(w.code) == 0 {
 				t.Errorf("%s: %d, and %d WebSockets have ended, want 401 and 1", name, a.status, len(w.code))
 			}
@@ -393,8 +392,7 @@ func TestProgramTokenDoesNotJoinBrowserSession(t *testing.T) {
 					user, s.users(), cookies, b.cookies)
 			}
 			s.signOut(func(o *pass.SignOuts) { o.Users[user] = 100 })
-			time.Sleep(2 * time.Second)
-			synctest.Wait()
+			synctest.Sleep(2 * time.Second)
 			if len(w.code) == 0 {
 				t.Errorf("%s is signed out, and the WebSocket is still open", user)
 			}

@@ -69,9 +69,8 @@ func proxiedBubble(t *testing.T, secure bool, f func(s *proxyProtocolCluster)) {
 		if secure {
 			c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
 			var err error
-			if c.Redirect, err = nd.host.Listen(context.Background(), "tcp", ":81"); err != nil {
-				t.Fatal(err)
-			}
+			c.Redirect, err = nd.host.Listen(context.Background(), "tcp", ":81")
+			testkit.OK(t, err)
 		}
 		if nd.name == "n0" {
 			c.Log = zerolog.New(zerolog.SyncWriter(&p.log)).Level(zerolog.WarnLevel)

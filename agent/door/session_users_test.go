@@ -118,9 +118,8 @@ func sessionEvents() map[string]func(s identityCluster, owner, keeper *node) {
 		"the keeper restarts":         func(s identityCluster, owner, keeper *node) { s.restart(keeper); s.restart(owner) },
 		"the node is lost":            func(s identityCluster, owner, _ *node) { lose(s, owner) },
 		"a move": func(s identityCluster, owner, _ *node) {
-			if _, err := s.moveOnRequest(owner); err != nil {
-				s.t.Fatal(err)
-			}
+			_, err := s.moveOnRequest(owner)
+			testkit.OK(s.t, err)
 		},
 	}
 }

@@ -322,8 +322,7 @@ func TestSignOutOnOneHostAppliesToAllHosts(t *testing.T) {
 			len(v.at(wikiURL).cookies) > 0 {
 			t.Errorf("sign-out = %d with the cookies %v, %v; want 303 and no cookies", a.status, v.at(wikiURL).cookies, err)
 		}
-		time.Sleep(2 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Second)
 		select {
 		case <-w.code:
 		default:

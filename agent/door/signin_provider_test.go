@@ -388,9 +388,8 @@ func TestExpiredStrictCookieCanStillSignOut(t *testing.T) {
 				t.Errorf("%s: the strict host responds with %d, want 401", name, a.status)
 			}
 			leave(s, v)
-			if _, err := v.at(signInURL).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil {
-				t.Fatal(err)
-			}
+			_, err := v.at(signInURL).do(s.nodes[0], http.MethodPost, "/usher/sign-out", "")
+			testkit.OK(t, err)
 			if a := v.at(wikiURL).get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
 				t.Errorf("%s: the other host responds with %d, want 401", name, a.status)
 			}

@@ -221,9 +221,8 @@ func TestSAMLRefusesDisallowedUsersAndInvalidResponses(t *testing.T) {
 				break
 			}
 			var err error
-			if _, form, err = s.saml.Form(a.header.Get("Location")); err != nil {
-				t.Fatal(err)
-			}
+			_, form, err = s.saml.Form(a.header.Get("Location"))
+			testkit.OK(t, err)
 		}
 	})
 }

@@ -382,9 +382,8 @@ func TestReplacementSessionIsNotSharedBetweenUsers(t *testing.T) {
 		s.signIn(ada, "ada")
 		ada.cookies[cookieName] = mallory.cookies[cookieName]
 		hers := ada.ok(nd, "/").seen.Header.Get(fieldSession)
-		if _, err := ada.do(nd, http.MethodPost, "/usher/sign-out", ""); err != nil {
-			t.Fatal(err)
-		}
+		_, err := ada.do(nd, http.MethodPost, "/usher/sign-out", "")
+		testkit.OK(t, err)
 		time.Sleep(2 * time.Second)
 		if mallory.ok(nd, "/").seen.Header.Get(fieldSession) == hers {
 			t.Error("mallory's request reached the engine in ada's session")
@@ -685,8 +684,7 @@ func TestStrictSignInEndsAfterMissedRecheck(t *testing.T) {
 		w.say(t, "hello")
 		idle.ok(s.nodes[1], "/data")
 		s.open(busy, "/", s.nodes...)
-		time.Sleep(time.Minute + 2*time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Minute + 2*time.Second)
 		if len(w.code) == 0 {
 			t.Error("the WebSocket is still open")
 		}
@@ -861,8 +859,7 @@ func TestNewSignInDoesNotReviveSignedOutSessions(t *testing.T) {
 			})
 			testkit.OK(t, err)
 			b.ok(nd, "/")
-			time.Sleep(2 * time.Second)
-			synctest.Wait()
+			synctest.Sleep(2 * time.Second)
 			select {
 			case <-w.code:
 			default:
@@ -971,8 +968,7 @@ func TestSignOutEndsAllCookiesSessionsAndStreams(t *testing.T) {
 				}
 			}
 			signOut(s, b)
-			time.Sleep(2 * time.Second)
-			synctest.Wait()
+			synctest.Sleep(2 * time.Second)
 			for i, w := range open {
 				select {
 				case code := <-w.code:
@@ -1022,8 +1018,7 @@ func TestSignInsWithSameClientKeyHaveSeparateSessions(t *testing.T) {
 		if a, err := one.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || a.status != http.StatusSeeOther {
 			t.Fatalf("sign-out = %d, %v; want 303", a.status, err)
 		}
-		time.Sleep(2 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Second)
 		select {
 		case <-w.code:
 		default:

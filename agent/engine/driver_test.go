@@ -126,14 +126,12 @@ func TestProcessLoadIsSmoothed(t *testing.T) {
 				e, machine := f.engine(nil), &oneProcess{busyFor: tc.busyFor}
 				e.processes = machine.meter
 				defer run(t, e)()
-				time.Sleep(4 * time.Second)
-				synctest.Wait()
+				synctest.Sleep(4 * time.Second)
 				<-e.Changed()
 				machine.busyFrom.Store(int64(time.Since(start)))
 				peak, wakes := 0, 0
 				for range 60 {
-					time.Sleep(time.Second)
-					synctest.Wait()
+					synctest.Sleep(time.Second)
 					peak = max(peak, e.Status().Report.Permille())
 					if len(e.Changed()) > 0 {
 						<-e.Changed()

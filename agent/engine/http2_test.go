@@ -60,9 +60,8 @@ func TestHTTP2BridgeStreamsBothWaysWithTrailers(t *testing.T) {
 			for _, word := range []string{"one", "two"} {
 				fmt.Fprintf(conn, "4\r\n%s\n\r\n", word)
 				if resp == nil {
-					if resp, err = http.ReadResponse(in, &http.Request{Method: http.MethodPost}); err != nil {
-						t.Fatal(err)
-					}
+					resp, err = http.ReadResponse(in, &http.Request{Method: http.MethodPost})
+					testkit.OK(t, err)
 					lines = bufio.NewReader(resp.Body)
 				}
 				if got, err := lines.ReadString('\n'); got != strings.ToUpper(word)+"\n" {
@@ -122,9 +121,8 @@ func TestHTTP2BridgePropagatesDisconnectsBothWays(t *testing.T) {
 		if synctest.Wait(); gone != 1 {
 			t.Errorf("closing the connection canceled %d calls, want 1", gone)
 		}
-		if conn, err = e.Dial(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		conn, err = e.Dial(t.Context())
+		testkit.OK(t, err)
 		defer conn.Close()
 		f.stop()
 		_ = conn.SetReadDeadline(time.Now().Add(time.Minute))

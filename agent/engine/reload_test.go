@@ -122,8 +122,7 @@ func TestReloadAbortClosesTheConnection(t *testing.T) {
 		defer cancel()
 		_, err := f.engine(nil).Reload(ctx, ReloadRequest{Document: "sales"})
 		<-seen
-		var re *ReloadError
-		if !errors.As(err, &re) || re.Code != CodeAborted || !errors.Is(err, context.DeadlineExceeded) {
+		if re, ok := errors.AsType[*ReloadError](err); !ok || re.Code != CodeAborted || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Reload = %v, want CodeAborted with the context's error", err)
 		}
 		if d := time.Since(start); d != time.Minute {
@@ -141,8 +140,7 @@ func TestReloadTimesOut(t *testing.T) {
 		}))
 		defer f.stop()
 		_, err := f.engine(nil).Reload(context.Background(), ReloadRequest{Document: "sales", TimeoutSeconds: 30})
-		var re *ReloadError
-		if !errors.As(err, &re) || re.Code != CodeTimeout || re.Permanent {
+		if re, ok := errors.AsType[*ReloadError](err); !ok || re.Code != CodeTimeout || re.Permanent {
 			t.Errorf("Reload = %v, want a CodeTimeout that is not permanent", err)
 		}
 		if d := time.Since(start); d != 30*time.Second+reloadGrace {
@@ -330,8 +328,7 @@ func TestEndlessProgressStreamIsCutOff(t *testing.T) {
 					time.AfterFunc(tc.abort, cancel)
 				}
 				_, err := f.engine(nil).Reload(ctx, ReloadRequest{Document: "sales", TimeoutSeconds: 30, Progress: io.Discard})
-				var re *ReloadError
-				if !errors.As(err, &re) || re.Code != tc.code || re.Permanent {
+				if re, ok := errors.AsType[*ReloadError](err); !ok || re.Code != tc.code || re.Permanent {
 					t.Errorf("Reload = %v, want %s", err, tc.code)
 				}
 				if d := time.Since(start); d != tc.took {

@@ -137,20 +137,17 @@ func TestOutdatedClusterStateDoesNotRevertFiles(t *testing.T) {
 		m := c.machine(1)
 		m.start(c)
 		c.awaitReplicas(1)
-		if _, err := m.publish("a", "old", "deleted", "old"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := m.publish("a", "old", "deleted", "old")
+		testkit.OK(t, err)
 		snapshot := c.entries()
-		if _, err := m.publish("a", "new", "deleted", "", "b", "new"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = m.publish("a", "new", "deleted", "", "b", "new")
+		testkit.OK(t, err)
 		m.stop()
 		testkit.OK(t, os.Remove(filepath.Join(m.dir, ".usher/index.db")))
 		old := oldState{fsm.New(fsm.Options{})}
 		for _, entry := range snapshot {
-			if _, err := old.FSM.Apply(entry); err != nil {
-				t.Fatal(err)
-			}
+			_, err := old.FSM.Apply(entry)
+			testkit.OK(t, err)
 		}
 		m.start(old)
 		for range 300 {
@@ -183,9 +180,8 @@ func TestCloneOfAnotherNodesFolderIsRejected(t *testing.T) {
 		m, clone := c.machine(1), c.machine(2)
 		m.start(c)
 		c.awaitReplicas(1)
-		if _, err := m.publish("a", "one"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := m.publish("a", "one")
+		testkit.OK(t, err)
 		testkit.OK(t, os.CopyFS(clone.dir, os.DirFS(m.dir)))
 		clone.start(c)
 		c.eventually(time.Minute, "refusal", func() bool { return strings.Contains(clone.problem(), "node n1") })
@@ -203,9 +199,8 @@ func TestUnmountedFolderIsRefusedDespiteEarlierOperatorConfirmation(t *testing.T
 		m := c.machine(1)
 		m.start(c)
 		c.awaitReplicas(1)
-		if _, err := m.publish("a", "one"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := m.publish("a", "one")
+		testkit.OK(t, err)
 		testkit.OK(t, m.Confirm("documents", false))
 		testkit.OK(t, os.Rename(m.dir, m.dir+".unmounted"))
 		c.eventually(time.Minute, "warning", func() bool { return strings.Contains(m.problem(), "mounted") })
@@ -260,17 +255,14 @@ func TestReturningNodeKeepsOnlyTheNewLetterCase(t *testing.T) {
 		m.start(c)
 		away.start(c)
 		c.awaitReplicas(2)
-		if _, err := m.publish("sales.csv", "one"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := m.publish("sales.csv", "one")
+		testkit.OK(t, err)
 		c.eventually(time.Minute, "the file on both", func() bool { return away.file("sales.csv") == "one" })
 		away.stop()
-		if _, err := m.publish("sales.csv", ""); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := m.publish("Sales.csv", "two"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = m.publish("sales.csv", "")
+		testkit.OK(t, err)
+		_, err = m.publish("Sales.csv", "two")
+		testkit.OK(t, err)
 		away.start(c)
 		c.eventually(time.Minute, "the file in its new spelling", func() bool { return away.file("Sales.csv") == "two" })
 		if away.file("sales.csv") != "" {
@@ -321,9 +313,8 @@ func TestIsolatedNodeFailsOperationsThatNeedOtherNodes(t *testing.T) {
 		b.start(c)
 		c.awaitReplicas(2)
 		c.net.Isolate(b.host)
-		if _, err := a.publish("a", "one"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := a.publish("a", "one")
+		testkit.OK(t, err)
 		if _, err := b.Open(t.Context(), c.library().ID(), sum("one"), 3); !errors.Is(err, ErrNobodyHas) {
 			t.Errorf("Open of a file that only the other node has = %v, want ErrNobodyHas", err)
 		}
@@ -341,9 +332,8 @@ func TestNewDiskDownloadsPastVersions(t *testing.T) {
 		first.start(c)
 		c.awaitReplicas(1)
 		for _, text := range []string{"one", "two", "three"} {
-			if _, err := first.publish("a", text); err != nil {
-				t.Fatal(err)
-			}
+			_, err := first.publish("a", text)
+			testkit.OK(t, err)
 		}
 		late.start(c)
 		c.eventually(time.Minute, "current version", func() bool { return late.file("a") == "three" })

@@ -351,8 +351,7 @@ func (r *replica) stillWanted(f *folder.Folder, all []folder.File) (out []want) 
 
 // setFetchErr records the result of a round of downloads. It wakes the replica when failures begin or end.
 func (r *replica) setFetchErr(err error) {
-	var full *folder.SpaceError
-	if errors.As(err, &full) {
+	if full, ok := errors.AsType[*folder.SpaceError](err); ok {
 		err = WithCleanAdvice(full, r.libs.cfg.Node.View(), r.id)
 	}
 	r.mu.Lock()

@@ -53,9 +53,8 @@ func TestNewDiskInstallsDocumentsInUseFirst(t *testing.T) {
 		m.start(c)
 		c.awaitReplicas(1)
 		for _, path := range []string{"old", "finance/used.qvw", "new", "newest"} {
-			if _, err := m.publish(path, strings.Repeat(path, 1000)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := m.publish(path, strings.Repeat(path, 1000))
+			testkit.OK(t, err)
 		}
 		late.opened = []string{"finance/used.qvw"}
 		c.net.SetDelay(10 * time.Millisecond) // Otherwise all files may arrive before the first is installed.
@@ -97,9 +96,8 @@ func TestLostContentIsReportedAndRepairedByUpload(t *testing.T) {
 			missing, silent, err := one.Missing(t.Context(), id, all)
 			return err == nil && len(missing) == 2 && len(silent) == 0
 		})
-		if _, _, err := two.Upload(id, strings.NewReader("second"), -1); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := two.Upload(id, strings.NewReader("second"), -1)
+		testkit.OK(t, err)
 		missing, _, err := one.Missing(t.Context(), id, all)
 		if err != nil || len(missing) != 1 || !missing[sum("first")] {
 			t.Errorf("Missing after one upload = %v, %v; want only the first file", missing, err)

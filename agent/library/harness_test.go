@@ -290,8 +290,7 @@ func inBubble(t *testing.T, test func(t *testing.T)) {
 
 // sleepAndSettle advances fake time, and then waits until all nodes are idle.
 func sleepAndSettle(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // zeros is an endless stream of zero bytes.

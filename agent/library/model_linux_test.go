@@ -97,8 +97,7 @@ func (m *model) failf(format string, args ...any) {
 
 func (m *model) pause(d time.Duration) {
 	m.log = append(m.log, fmt.Sprint("sleep ", d))
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // soon waits until fault returns "". Reports reach the cluster a few seconds after their cause.

@@ -67,15 +67,14 @@ func TestRunWaitsForTheFilesOfEarlierRuns(t *testing.T) {
 					c.declareOtherOutput("load")
 				}
 				o := &fsm.Occurrence{Task: "load", Node: idOfNode(test.writer), Fence: c.View().Revision()}
-				if _, err := a.publish("a.qvd", "new"); err != nil {
-					t.Fatal(err)
-				}
+				_, err := a.publish("a.qvd", "new")
+				testkit.OK(t, err)
 				if o.Modified = c.View().Revision(); test.retried {
 					o.History, o.Node, o.Fence = []fsm.Attempt{{Node: o.Node, Fence: o.Fence}}, idOfNode(2), o.Modified
 				}
 				defer time.AfterFunc(test.cut, func() { cut.Store(false) }).Stop()
 				began := time.Now()
-				_, err := b.beginRun(RunConfig{Earlier: []*fsm.Occurrence{o}, Dependent: test.dependent})
+				_, err = b.beginRun(RunConfig{Earlier: []*fsm.Occurrence{o}, Dependent: test.dependent})
 				got := b.file("a.qvd")
 				if err != nil {
 					got, _, _ = strings.Cut(err.Error(), " on this node")
@@ -112,15 +111,13 @@ func TestFlushPublishesUndeclaredOutputOfARun(t *testing.T) {
 		}, `old|library documents: "busy" is not published: a program is still writing it|<nil>`},
 		"another node was first": {func(a, b *machine) {
 			a.write("f", "") // The watcher waits longer before it publishes an empty file, so the other node publishes first.
-			if _, err := b.publish("f", "newer"); err != nil {
-				a.c.t.Fatal(err)
-			}
+			_, err := b.publish("f", "newer")
+			testkit.OK(a.c.t, err)
 		}, `newer||library documents: "f" was set aside`},
 		"another node was first with a log": {func(a, b *machine) {
 			a.write("app.log", "")
-			if _, err := b.publish("app.log", "line"); err != nil {
-				a.c.t.Fatal(err)
-			}
+			_, err := b.publish("app.log", "line")
+			testkit.OK(a.c.t, err)
 		}, "old||<nil>"},
 		"refused in an unrelated library": {func(a, _ *machine) {
 			a.c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 4})
@@ -142,9 +139,8 @@ func TestFlushPublishesUndeclaredOutputOfARun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c, all := sharedCluster(t, 2)
-				if _, err := all[0].publish("f", "old"); err != nil {
-					t.Fatal(err)
-				}
+				_, err := all[0].publish("f", "old")
+				testkit.OK(t, err)
 				c.eventually(time.Minute, "file on both nodes", func() bool { return all[1].file("f") == "old" })
 				if name == "refused in an unrelated library" {
 					c.declareOtherOutput("t")
@@ -177,9 +173,8 @@ func TestOpenLogDoesNotBlockDependentRun(t *testing.T) {
 		testkit.OK(t, err)
 		defer log.Close()
 		o := &fsm.Occurrence{Task: "load", Node: idOfNode(1), Fence: c.View().Revision()}
-		if _, err := all[0].publish("app.log", "line"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = all[0].publish("app.log", "line")
+		testkit.OK(t, err)
 		o.Modified = c.View().Revision()
 		run, err := all[1].beginRun(RunConfig{Earlier: []*fsm.Occurrence{o}, Dependent: true})
 		if err != nil {

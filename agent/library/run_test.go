@@ -44,18 +44,16 @@ func TestRestartRevertsOnlyTheUnfinishedRunsFiles(t *testing.T) {
 		m := c.machine(1)
 		m.start(c)
 		c.awaitReplicas(1)
-		if _, err := m.publish("qvd/ours", "one"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := m.publish("qvd/ours", "one")
+		testkit.OK(t, err)
 		write := func(path, text string) {
 			t.Helper()
 			testkit.OK(t, os.WriteFile(filepath.Join(m.dir, path), []byte(text), 0o600))
 		}
 		write("qvd/old", "theirs")
 		testkit.OK(t, os.Chtimes(filepath.Join(m.dir, "qvd/old"), time.Unix(1, 0), time.Unix(1, 0)))
-		if _, err := m.beginRun(RunConfig{Writes: []string{"documents/qvd/*"}}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = m.beginRun(RunConfig{Writes: []string{"documents/qvd/*"}})
+		testkit.OK(t, err)
 		write("qvd/new", "half")
 		write("qvd/ours", "half, too")
 		m.stop()

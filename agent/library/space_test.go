@@ -21,9 +21,8 @@ func TestVersionsDroppedFromHistoryAreRemovedFromDisk(t *testing.T) {
 		c.awaitReplicas(1)
 		id := c.library().ID()
 		for _, text := range []string{"uploaded", "downloaded", "current"} {
-			if _, err := m.publish("a", text); err != nil {
-				t.Fatal(err)
-			}
+			_, err := m.publish("a", text)
+			testkit.OK(t, err)
 		}
 		file, err := m.Open(t.Context(), id, sum("downloaded"), 10)
 		testkit.OK(t, err)
@@ -33,9 +32,8 @@ func TestVersionsDroppedFromHistoryAreRemovedFromDisk(t *testing.T) {
 		m.write("b", "of a failed run")
 		_ = run.Publish(t.Context(), func(context.Context, []fsm.RunFiles) (fsm.Result, error) { return fsm.Result{}, errors.New("lost") })
 		run.Close(false)
-		if _, _, err := m.Upload(id, strings.NewReader("not published yet"), -1); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err = m.Upload(id, strings.NewReader("not published yet"), -1)
+		testkit.OK(t, err)
 		time.Sleep(time.Second)
 		c.mustApply(&fsm.CleanFiles{Library: "documents", Paths: []string{"a"}, Before: fsm.StampOf(time.Now())})
 		time.Sleep(sweepEvery + retryEvery)
@@ -66,9 +64,8 @@ func TestFilesDeletedWhileIgnoredAreRestoredAfterward(t *testing.T) {
 						t.Fatalf("%s, n%d has %q, want %q", when, m.i, got, want)
 					}
 				}
-				if _, err := a.publish("x.iso", "x", "y.iso", "y"); err != nil {
-					t.Fatal(err)
-				}
+				_, err := a.publish("x.iso", "x", "y.iso", "y")
+				testkit.OK(t, err)
 				ignore("*.iso")
 				b.unlink("x.iso")
 				b.unlink("y.iso")

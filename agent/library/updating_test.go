@@ -27,14 +27,12 @@ func TestDirectoryIsMarkedWhileItIsUpdated(t *testing.T) {
 				t.Errorf("while files changed, the list was %q, want it to include sales", got)
 			}
 		}))
-		if _, err := one.publish("sales/a", "1", "sales/b", "1", "stock/a", "2"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := one.publish("sales/a", "1", "sales/b", "1", "stock/a", "2")
+		testkit.OK(t, err)
 		c.eventually(time.Minute, "the first version", func() bool { return two.file("stock/a") == "2" })
 		two.stop()
-		if _, err := one.publish("sales/a", "2", "sales/b", "only on one", "stock/b", "2"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = one.publish("sales/a", "2", "sales/b", "only on one", "stock/b", "2")
+		testkit.OK(t, err)
 		one.stop()
 		one.onChange.Store(nil)
 		two.start(c)
@@ -61,9 +59,8 @@ func TestGeneratedDirectoriesArePublishedOnlyIfLibraryAlreadyHasOne(t *testing.T
 			m := c.machine(1)
 			m.start(c)
 			c.awaitReplicas(1)
-			if _, err := m.publish(existing, "x"); err != nil {
-				t.Fatal(err)
-			}
+			_, err := m.publish(existing, "x")
+			testkit.OK(t, err)
 			m.write("new/app.py", "x")
 			m.write("new/__pycache__/a", "x")
 			time.Sleep(time.Minute)

@@ -67,9 +67,8 @@ func TestRegularFileNamedLostAndFoundDoesNotBreakRunCleanup(t *testing.T) {
 		m := c.machine(1)
 		m.start(c)
 		c.awaitReplicas(1)
-		if _, err := m.publish("lost+found", "x", "sales", "v0"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := m.publish("lost+found", "x", "sales", "v0")
+		testkit.OK(t, err)
 		failedRun(t, c, m, "documents/sales", func() { m.write("sales", "half") })
 		if got := m.file("sales"); got != "v0" {
 			t.Errorf("after a failed run, sales holds %q, want v0", got)
@@ -164,9 +163,8 @@ func TestSwitchToFolderModeKeepsExistingVersions(t *testing.T) {
 		m := c.machine(1)
 		m.start(c)
 		c.awaitReplicas(1)
-		if _, err := m.publish("a", "one"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := m.publish("a", "one")
+		testkit.OK(t, err)
 		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 		time.Sleep(time.Minute)
 		m.write("a", "two, in place")

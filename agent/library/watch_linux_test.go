@@ -28,9 +28,8 @@ func TestNewVersionWaitsUntilLocalWriterCloses(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		a.wantFile("sales", "v0")
 		a.wantReport(`"sales" is out of date`)
-		if _, err := file.WriteString("Ada's work"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = file.WriteString("Ada's work")
+		testkit.OK(t, err)
 		testkit.OK(t, file.Close())
 		c.eventually(time.Minute, "Bob's version", func() bool { return a.file("sales") == "Bob's" })
 		if !a.preserves("sales", "Ada's work") {

@@ -108,9 +108,8 @@ func TestSpareCopiesOfAllFilesAreMadeWithoutRescanningBetweenBatches(t *testing.
 		for i := range 310 {
 			pairs = append(pairs, fmt.Sprint(i), fmt.Sprint(i))
 		}
-		if _, err := m.publish(pairs...); err != nil {
-			t.Fatal(err)
-		}
+		_, err := m.publish(pairs...)
+		testkit.OK(t, err)
 		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 		held := 0
 		c.eventually(time.Minute, "second copy", func() bool {
@@ -182,9 +181,8 @@ func TestUserChangesInSharedFolderReachAllNodes(t *testing.T) {
 		everywhere("sales/eu.qvw", "one")
 		b.write("sales/eu.qvw", "two, and longer")
 		everywhere("sales/eu.qvw", "two, and longer")
-		if _, err := a.publish("sales/eu.qvw", "three"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := a.publish("sales/eu.qvw", "three")
+		testkit.OK(t, err)
 		everywhere("sales/eu.qvw", "three")
 		all[2].unlink("sales/eu.qvw")
 		everywhere("sales/eu.qvw", "")
@@ -353,9 +351,8 @@ func TestExistingFilesOfAdoptedFolderArePublished(t *testing.T) {
 		a, b := c.machine(1), c.machine(2)
 		b.start(c)
 		c.awaitReplicas(1)
-		if _, err := b.publish("both", "same", "differs", "b's"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := b.publish("both", "same", "differs", "b's")
+		testkit.OK(t, err)
 		a.write("old", "from before")
 		a.write("both", "same")
 		a.write("differs", "a's")

@@ -131,8 +131,7 @@ func TestParseRejectsMalformedLicenses(t *testing.T) {
 		})
 	}
 	_, err := Parse([]byte(strings.Repeat("A;1\nB\n", 50)))
-	var errs Errors
-	if !errors.As(err, &errs) || len(errs) != 20 || errs[19].Line != 40 {
+	if errs, ok := errors.AsType[Errors](err); !ok || len(errs) != 20 || errs[19].Line != 40 {
 		t.Errorf("Parse of 50 malformed lines = %v, want the first 20 errors, up to line 40", err)
 	}
 }

@@ -173,8 +173,7 @@ func TestRunPublishesItsFilesOnlyOnSuccess(t *testing.T) {
 				task.Timeout = time.Minute
 				c.put(task)
 				c.lead(m)
-				time.Sleep(10 * time.Minute)
-				synctest.Wait()
+				synctest.Sleep(10 * time.Minute)
 				c.check()
 				o := c.only("sales")
 				if o.State != test.state || o.Attempt != 1 || !strings.Contains(o.Error+o.Output, test.says) || is.closed != 1 {

@@ -40,8 +40,7 @@ func TestEveryDueTimeRunsOnce(t *testing.T) {
 		begin := time.Now()
 		c.put(every("sales", 5*time.Second))
 		c.lead(c.nodes[0])
-		time.Sleep(10*time.Minute + 2*time.Second)
-		synctest.Wait()
+		synctest.Sleep(10*time.Minute + 2*time.Second)
 		c.check()
 		c.checkRecords("sales", begin.Add(5*time.Second), begin.Add(10*time.Minute))
 		if n := count(c.states("sales"), fsm.OccurrenceSucceeded); n != 120 {
@@ -74,8 +73,7 @@ func TestLeaderChangesNeitherLoseNorRepeatRuns(t *testing.T) {
 		}
 		c.must(&fsm.PauseTask{Name: "sales", Paused: true})
 		last := time.Now().Truncate(5 * time.Second)
-		time.Sleep(2 * time.Minute) // let running attempts finish
-		synctest.Wait()
+		synctest.Sleep(2 * time.Minute) // let running attempts finish
 		c.check()
 		// A run that was due at the instant of the pause may have no record.
 		c.checkRecords("sales", begin.Add(5*time.Second), last.Add(-10*time.Second))
@@ -184,8 +182,7 @@ func TestLeaderWithFastClockRetriesRefusedClaims(t *testing.T) {
 		begin := time.Now()
 		c.put(every("sales", 20*time.Second))
 		c.lead(c.nodes[0])
-		time.Sleep(2*time.Minute + 5*time.Second)
-		synctest.Wait()
+		synctest.Sleep(2*time.Minute + 5*time.Second)
 		c.check()
 		c.checkRecords("sales", begin.Add(20*time.Second), begin.Add(2*time.Minute))
 		if n := count(c.states("sales"), fsm.OccurrenceSucceeded); n != 6 {
@@ -224,8 +221,7 @@ func TestPausedTaskResumesWithoutCatchingUp(t *testing.T) {
 		c.must(&fsm.PauseTask{Name: "sales", Paused: true, Reason: "stocktaking"})
 		time.Sleep(10 * time.Minute)
 		c.must(&fsm.PauseTask{Name: "sales"})
-		time.Sleep(20 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(20 * time.Second)
 		c.check()
 		var got []time.Duration
 		for _, o := range c.occurrences("sales") {
@@ -305,8 +301,7 @@ func TestOverlappingRunsAreSkippedByDefault(t *testing.T) {
 		}
 		c.put(every("sales", 10*time.Second))
 		c.lead(c.nodes[0])
-		time.Sleep(71 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(71 * time.Second)
 		c.check()
 		ok, skip := fsm.OccurrenceSucceeded, fsm.OccurrenceSkipped
 		want := []fsm.OccurrenceState{ok, skip, skip, ok, skip, skip, fsm.OccurrenceStarted}
@@ -328,8 +323,7 @@ func TestManualRunsOfPausedTaskRunInTurn(t *testing.T) {
 		for range 3 {
 			c.must(&fsm.RequestRun{Task: "sales"})
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		c.check()
 		runs := c.launches("sales")
 		if len(runs) != 3 || count(c.states("sales"), fsm.OccurrenceSucceeded) != 3 {
@@ -352,8 +346,7 @@ func TestManualRunAtDueTimeReplacesScheduledRun(t *testing.T) {
 		time.Sleep(time.Second)
 		c.must(&fsm.RequestRun{Task: "sales"})
 		c.lead(c.nodes[0])
-		time.Sleep(31 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(31 * time.Second)
 		c.check()
 		c.checkRecords("sales", begin.Add(10*time.Second), begin.Add(40*time.Second))
 		if n := len(c.launches("sales")); n != 4 {
@@ -714,8 +707,7 @@ func TestDependentAndContinuousTasksSurviveLeaderChanges(t *testing.T) {
 		c.mu.Unlock()
 		c.must(&fsm.PauseTask{Name: "load", Paused: true})
 		c.must(&fsm.PauseTask{Name: "again", Paused: true})
-		time.Sleep(2 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Minute)
 		c.check()
 		runs := 0
 		for _, o := range c.occurrences("load") {
@@ -745,8 +737,7 @@ func TestSpreadTaskRunsOnAllNodes(t *testing.T) {
 			task.Spread = spread
 			c.put(task)
 			c.lead(c.nodes[0])
-			time.Sleep(5*time.Minute + 30*time.Second)
-			synctest.Wait()
+			synctest.Sleep(5*time.Minute + 30*time.Second)
 			on := map[peer.ID]int{}
 			most := 0
 			for _, l := range c.launches("all") {
@@ -784,8 +775,7 @@ func TestClaimForWithdrawnProgramUsesNoAttempt(t *testing.T) {
 		c.put(task)
 		c.lead(c.nodes[0])
 		c.must(&fsm.RequestRun{Task: "t"})
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		got, runs := c.states("t"), c.launches("t")
 		if !cmp.Equal(got, []fsm.OccurrenceState{fsm.OccurrenceSucceeded}) || len(runs) != 1 || runs[0].node != c.nodes[1].id {
 			t.Errorf("states = %v after %d launches, want one successful run on the node that has the program", got, len(runs))

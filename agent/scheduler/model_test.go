@@ -256,9 +256,8 @@ func (m *model) restore() {
 	s, err := m.truth.Snapshot()
 	testkit.OK(m.t, err)
 	var b bytes.Buffer
-	if _, err := s.WriteTo(&b); err != nil {
-		m.t.Fatal(err)
-	}
+	_, err = s.WriteTo(&b)
+	testkit.OK(m.t, err)
 	f := fsm.New(fsm.Options{})
 	testkit.OK(m.t, f.Restore(&b))
 	if f.View().Hash() != m.truth.View().Hash() {

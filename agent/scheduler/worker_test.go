@@ -100,9 +100,8 @@ func TestRestartedNodeDoesNotRelaunchOldClaim(t *testing.T) {
 		// Rebuild the node's state only up to the claim, as during a replay of the log.
 		m.f, m.applied = fsm.New(fsm.Options{}), 0
 		for o := m.f.View().OpenOccurrences(); len(o) == 0; o = m.f.View().OpenOccurrences() {
-			if _, err := m.f.Apply(c.log[m.applied]); err != nil {
-				t.Fatal(err)
-			}
+			_, err := m.f.Apply(c.log[m.applied])
+			testkit.OK(t, err)
 			m.applied++
 		}
 		if o := m.f.View().OpenOccurrences()[0]; o.State != fsm.OccurrenceClaimed {

@@ -47,9 +47,7 @@ func unpacked(t *testing.T, path string) map[string]string {
 			return out
 		}
 		b, readErr := io.ReadAll(r)
-		if err = errors.Join(err, readErr); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(err, readErr))
 		if h.Mode != 0o600 || filepath.Dir(h.Name) != "usher-debug-bi-1-20300102-030405" {
 			t.Errorf("the bundle has %s with mode %o, want mode 600 in the bundle's directory", h.Name, h.Mode)
 		}

@@ -52,9 +52,8 @@ func startDemoProcess(t *testing.T, stub string, args ...string) *demoProcess {
 	var err error
 	k.parent = k.command(t, stub, append([]string{"demo", "--output", "json"}, args...)...)
 	k.parent.Stderr = &k.errs
-	if k.out, err = k.parent.StdoutPipe(); err != nil {
-		t.Fatal(err)
-	}
+	k.out, err = k.parent.StdoutPipe()
+	testkit.OK(t, err)
 	testkit.OK(t, k.parent.Start())
 	return k
 }

@@ -108,15 +108,13 @@ func openRequest(t *testing.T, api string) func() {
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(api, "http://"))
 	testkit.OK(t, err)
-	if _, err := io.WriteString(conn, "GET /hang HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
-		t.Fatal(err)
-	}
+	_, err = io.WriteString(conn, "GET /hang HTTP/1.1\r\nHost: x\r\n\r\n")
+	testkit.OK(t, err)
 	return func() {
 		t.Helper()
 		_ = conn.SetReadDeadline(time.Now().Add(hangDeadline))
 		_, err := io.Copy(io.Discard, conn)
-		var timeout net.Error
-		if errors.As(err, &timeout) && timeout.Timeout() {
+		if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() {
 			t.Errorf("the agent at %s still runs, want it to have ended", api)
 		}
 		_ = conn.Close()

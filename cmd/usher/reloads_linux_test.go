@@ -49,9 +49,8 @@ func startReloadCluster(ctx context.Context, t *testing.T) *reloadCluster {
 		r.openEngine(t, self, dir, fmt.Sprintf("engine-%d", i+1), addr)
 	}
 	patient := []string{"--election-timeout", "2s"} // the reloads keep all CPUs busy
-	if r.Cluster, err = cluster.Open(ctx, cluster.Config{Binary: self, Dir: dir, Nodes: 3, Engines: r.engines, Flags: patient}); err != nil {
-		t.Fatal(err)
-	}
+	r.Cluster, err = cluster.Open(ctx, cluster.Config{Binary: self, Dir: dir, Nodes: 3, Engines: r.engines, Flags: patient})
+	testkit.OK(t, err)
 	t.Cleanup(func() {
 		if err := r.Close(); err != nil {
 			t.Error(err)
@@ -179,15 +178,13 @@ func checkCalls(ctx context.Context, t *testing.T, a *cluster.Agent, all []api.O
 // scheduleTasks creates ten tasks that are due in a moment, and lets any node run them.
 func (r *reloadCluster) scheduleTasks(ctx context.Context, t *testing.T, client *api.Client) {
 	t.Helper()
-	if _, err := client.SetSetting(ctx, "scheduler.parallel", strconv.Itoa(reloadsAtOnce)); err != nil {
-		t.Fatal(err)
-	}
+	_, err := client.SetSetting(ctx, "scheduler.parallel", strconv.Itoa(reloadsAtOnce))
+	testkit.OK(t, err)
 	due := time.Now().Add(10 * time.Second) // a task stored after this time would first run tomorrow
 	for i := range reloadsAtOnce {
 		name := fmt.Sprintf("large-%d", i)
-		if _, err := client.PutTask(ctx, name, api.TaskSpec{Document: name, Every: api.Duration(24 * time.Hour), Start: due}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.PutTask(ctx, name, api.TaskSpec{Document: name, Every: api.Duration(24 * time.Hour), Start: due})
+		testkit.OK(t, err)
 	}
 }
 

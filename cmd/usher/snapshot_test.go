@@ -71,12 +71,10 @@ func saved(t *testing.T, more ...fsm.Command) ([]byte, pki.RecoveryKey) {
 	w, err := backup.NewWriter(&b, h, rand.Reader, func(k []byte) ([]byte, error) { return pki.SealTo(key.Public(), "snapshot", k) })
 	testkit.OK(t, err)
 	ring := `{"keys":{}}`
-	if _, err := w.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(ring))), ring...)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := state.WriteTo(w); err != nil {
-		t.Fatal(err)
-	}
+	_, err = w.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(ring))), ring...))
+	testkit.OK(t, err)
+	_, err = state.WriteTo(w)
+	testkit.OK(t, err)
 	testkit.OK(t, w.Close())
 	return b.Bytes(), key
 }

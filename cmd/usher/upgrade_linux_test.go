@@ -348,9 +348,8 @@ func openUpgradeCluster(ctx context.Context, t *testing.T, release released.Rele
 	t.Helper()
 	u := &upgradeCluster{t: t, release: release, old: release.Build(ctx, t, release.Source(ctx, t), "./cmd/usher")}
 	var err error
-	if u.new, err = os.Executable(); err != nil {
-		t.Fatal(err)
-	}
+	u.new, err = os.Executable()
+	testkit.OK(t, err)
 	if u.dir, err = os.MkdirTemp("", "u"); err != nil { // a short name, because socket paths are limited to 107 bytes
 		t.Fatal(err)
 	}
@@ -749,9 +748,8 @@ func (u *upgradeCluster) users(ctx context.Context) *activeUsers {
 			v.doors = append(v.doors, a.Door)
 		}
 		v.doors = append(v.doors[i%3:], v.doors[:i%3]...)
-		if _, err := v.visit(ctx); err != nil {
-			u.t.Fatal(err)
-		}
+		_, err := v.visit(ctx)
+		testkit.OK(u.t, err)
 		c.all.Go(func() {
 			for cadence.Sleep(ctx, 300*time.Millisecond) == nil {
 				if _, err := v.visit(ctx); err != nil && ctx.Err() == nil {

@@ -181,8 +181,7 @@ func (m *failing) move(ctx context.Context, c *cluster.Cluster, times int) error
 		}
 		began := time.Now()
 		_, err = c.Agents[leader].Client.MoveCentral(ctx, "")
-		var refused *api.Problem
-		if errors.As(err, &refused) && refused.Code == api.CodeConflict {
+		if refused, ok := errors.AsType[*api.Problem](err); ok && refused.Code == api.CodeConflict {
 			m.unmoved++ // the move was refused, but its attempt still delayed writes, so it is measured too
 		} else if err != nil {
 			return 0, fmt.Errorf("move: %w", err)

@@ -175,14 +175,12 @@ func (b *testAgent) signUsersIn(t *testing.T, p *oidctest.Provider, sites []*sit
 	t.Helper()
 	ctx := t.Context()
 	spec := api.ProviderSpec{Issuer: p.Issuer, ClientID: p.ClientID, Allow: []string{"group:finance"}}
-	if _, err := b.api.PutProvider(ctx, "corp", api.ProviderChange{ProviderSpec: spec, Secret: p.Secret}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := b.api.PutProvider(ctx, "corp", api.ProviderChange{ProviderSpec: spec, Secret: p.Secret})
+	testkit.OK(t, err)
 	for _, s := range sites[1:] {
 		app := api.ApplicationSpec{Hosts: []string{s.host}, Engines: []string{s.name}}
-		if _, err := b.api.PutApplication(ctx, s.name, app); err != nil {
-			t.Fatal(err)
-		}
+		_, err := b.api.PutApplication(ctx, s.name, app)
+		testkit.OK(t, err)
 	}
 	b.set(t, [][2]string{
 		{"sign_in.url", sites[0].url}, {"sign_in.provider", "corp"},
@@ -194,9 +192,8 @@ func (b *testAgent) signUsersIn(t *testing.T, p *oidctest.Provider, sites []*sit
 func (b *testAgent) set(t *testing.T, settings [][2]string) {
 	t.Helper()
 	for _, s := range settings {
-		if _, err := b.api.SetSetting(t.Context(), s[0], s[1]); err != nil {
-			t.Fatal(err)
-		}
+		_, err := b.api.SetSetting(t.Context(), s[0], s[1])
+		testkit.OK(t, err)
 	}
 }
 
@@ -238,9 +235,8 @@ func TestBrowserSignsInBySAML(t *testing.T) {
 	server.Start()
 	defer server.Close()
 	spec := api.ProviderSpec{Kind: "saml", MetadataXML: provider.Metadata(), Allow: []string{"group:finance"}}
-	if _, err := b.api.PutProvider(t.Context(), "corp", api.ProviderChange{ProviderSpec: spec}); err != nil {
-		t.Fatal(err)
-	}
+	_, err = b.api.PutProvider(t.Context(), "corp", api.ProviderChange{ProviderSpec: spec})
+	testkit.OK(t, err)
 	b.set(t, [][2]string{{"sign_in.url", s.url}, {"sign_in.provider", "corp"}, {"user.source", "sign-in"}})
 	b.untilClosed(t, s)
 	s.tab = c.Open("about:blank")
@@ -270,15 +266,13 @@ func TestAdministratorSignsInToConsoleAcrossSites(t *testing.T) {
 	spec := api.ProviderChange{
 		ProviderSpec: api.ProviderSpec{Issuer: s.URL, ClientID: "usher", Allow: []string{oidc.Everybody}}, Secret: "secret",
 	}
-	if _, err := b.api.PutProvider(t.Context(), "corp", spec); err != nil {
-		t.Fatal(err)
-	}
+	_, err = b.api.PutProvider(t.Context(), "corp", spec)
+	testkit.OK(t, err)
 	for key, value := range map[string]string{
 		"sign_in.url": door, "sign_in.provider": "corp", "sign_in.consoles": b.url, "sign_in.roles": "group:finance=admin",
 	} {
-		if _, err := b.api.SetSetting(t.Context(), key, value); err != nil {
-			t.Fatal(err)
-		}
+		_, err := b.api.SetSetting(t.Context(), key, value)
+		testkit.OK(t, err)
 	}
 	// wait for the door's settings and the sign-in cookie key
 	for !doorSignsIn(t, "http://"+b.Addrs().Door+"/usher/sign-in", "localhost:"+port) {

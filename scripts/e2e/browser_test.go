@@ -69,9 +69,8 @@ func startAgent(t *testing.T, change ...func(*config.Config)) *testAgent {
 		t.Fatal("the agent is not ready after a minute")
 	}
 	b := &testAgent{Agent: a, url: "http://" + a.Addrs().API}
-	if b.api, err = api.NewClient(api.ClientConfig{Address: b.url, Token: first.AdminToken}); err != nil {
-		t.Fatal(err)
-	}
+	b.api, err = api.NewClient(api.ClientConfig{Address: b.url, Token: first.AdminToken})
+	testkit.OK(t, err)
 	t.Cleanup(b.api.Close)
 	made, err := b.api.CreateToken(t.Context(), api.TokenSpec{Name: "browser", Role: "admin"})
 	testkit.OK(t, err)
@@ -119,25 +118,20 @@ func (b *testAgent) hostile(t *testing.T) []string {
 	for key, value := range map[string]string{
 		"user.source": "header", "door.trusted_networks": "127.0.0.0/8", "door.document_patterns": "?doc={document}",
 	} {
-		if _, err := b.api.SetSetting(ctx, key, value); err != nil {
-			t.Fatal(err)
-		}
+		_, err := b.api.SetSetting(ctx, key, value)
+		testkit.OK(t, err)
 	}
-	if _, err := b.api.PutTask(ctx, "reload", api.TaskSpec{Document: evil, Every: api.Duration(time.Hour)}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := b.api.PauseTask(ctx, "reload", evil); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := b.api.PutRule(ctx, "rule", api.RuleSpec{Resource: "*", Condition: "true", Comment: evil}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := b.api.PutTask(ctx, "reload", api.TaskSpec{Document: evil, Every: api.Duration(time.Hour)})
+	testkit.OK(t, err)
+	_, err = b.api.PauseTask(ctx, "reload", evil)
+	testkit.OK(t, err)
+	_, err = b.api.PutRule(ctx, "rule", api.RuleSpec{Resource: "*", Condition: "true", Comment: evil})
+	testkit.OK(t, err)
 	for !b.visit(t, evil) { // the door receives settings shortly after the API has acknowledged them
 		runtime.Gosched()
 	}
-	if _, err := b.api.Drain(ctx, "n1", api.StateChange{Reason: evil}); err != nil {
-		t.Fatal(err)
-	}
+	_, err = b.api.Drain(ctx, "n1", api.StateChange{Reason: evil})
+	testkit.OK(t, err)
 	return []string{"nodes", "nodes/n1", "sessions", "documents", "tasks", "tasks/reload", "audit"}
 }
 
@@ -197,9 +191,8 @@ func TestConsoleIsUsableAndSafeInChromium(t *testing.T) {
 	})
 
 	step("a task runs, and its page follows it", func(t *testing.T) {
-		if _, err := b.api.PutTask(t.Context(), "sales", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := b.api.PutTask(t.Context(), "sales", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)})
+		testkit.OK(t, err)
 		p.Visit(b.url + "/console/tasks/sales")
 		p.Eval("document.querySelector('main a[href$=\"/run\"]').click()")
 		p.Until("document.querySelector('dialog[open] .main')")
@@ -213,9 +206,8 @@ func TestConsoleIsUsableAndSafeInChromium(t *testing.T) {
 		p.Eval("document.getElementById('val').focus(); window.field = document.getElementById('val')")
 		p.Press("ArrowUp")
 		chosen := p.Eval("field.value")
-		if _, err := b.api.SetSetting(t.Context(), "placement.slow_start", "41s"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := b.api.SetSetting(t.Context(), "placement.slow_start", "41s")
+		testkit.OK(t, err)
 		p.Until("document.querySelector('main').textContent.includes('41s')")
 		if got := p.Eval("document.activeElement === field ? field.value : 'lost'"); got != chosen {
 			t.Errorf("focused field after the refresh = %s, want %s", got, chosen)
@@ -306,9 +298,8 @@ func TestConsoleIsUsableAndSafeInChromium(t *testing.T) {
 	step("a scoped token sees only its pages", func(t *testing.T) {
 		made, err := b.api.CreateToken(t.Context(), api.TokenSpec{Name: "part", Role: "runner", Documents: []string{"sales"}})
 		testkit.OK(t, err)
-		if _, err := b.api.PutTask(t.Context(), "early", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = b.api.PutTask(t.Context(), "early", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)})
+		testkit.OK(t, err)
 		b.token = made.Secret
 		p := b.signIn(c)
 		p.Until("document.querySelector('h1').textContent === 'Tasks' && document.querySelector('main').textContent.includes('early')")
@@ -316,9 +307,8 @@ func TestConsoleIsUsableAndSafeInChromium(t *testing.T) {
 		if got := p.Eval("[...document.querySelectorAll('.menu li')].map(a => a.textContent).join()"); got != want {
 			t.Errorf("menu = %s, want %s", got, want)
 		}
-		if _, err := b.api.PutTask(t.Context(), "late", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)}); err != nil {
-			t.Fatal(err)
-		}
+		_, err = b.api.PutTask(t.Context(), "late", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)})
+		testkit.OK(t, err)
 		p.Until("document.querySelector('main').textContent.includes('late')")
 		p.Visit(b.url + "/console/sessions")
 		p.Until("document.querySelector('main').textContent.includes('No sessions. They appear here')")
@@ -334,19 +324,16 @@ func TestUserCanSearchStarAndOpenDocumentsInChromium(t *testing.T) {
 		"people": {Category: "Business"},
 		"evil":   {Title: evil, Text: evil, Category: evil},
 	} {
-		if _, err := b.api.PutCatalogueEntry(t.Context(), document, api.CatalogueChange{CatalogueSpec: spec}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := b.api.PutCatalogueEntry(t.Context(), document, api.CatalogueChange{CatalogueSpec: spec})
+		testkit.OK(t, err)
 	}
-	if _, err := b.api.PutTask(t.Context(), "sales", api.TaskSpec{Document: "sales", Every: api.Duration(1e12)}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := b.api.PutTask(t.Context(), "sales", api.TaskSpec{Document: "sales", Every: api.Duration(1e12)})
+	testkit.OK(t, err)
 	for key, value := range map[string]string{
 		"portal.enabled": "true", "site.title": "Corp BI", "site.notice": "Call 4711 if something is missing.", "site.colour": "#ffee00",
 	} {
-		if _, err := b.api.SetSetting(t.Context(), key, value); err != nil {
-			t.Fatal(err)
-		}
+		_, err := b.api.SetSetting(t.Context(), key, value)
+		testkit.OK(t, err)
 	}
 	url := "http://" + b.Addrs().Door + "/usher/"
 	p := c.Open("about:blank")

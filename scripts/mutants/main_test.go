@@ -72,9 +72,8 @@ func TestEachKindOfMutantGetsItsVerdict(t *testing.T) {
 	} {
 		testkit.OK(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	if _, err := output(t.Context(), dir, "git", "init", "-q"); err != nil {
-		t.Fatal(err)
-	}
+	_, err := output(t.Context(), dir, "git", "init", "-q")
+	testkit.OK(t, err)
 	all, err := readMutants(dir, []string{"*"})
 	testkit.OK(t, err)
 	var out strings.Builder

@@ -97,8 +97,7 @@ func silent(t *testing.T, c net.Conn) {
 // wantOp fails unless err is a *net.OpError of op around target.
 func wantOp(t *testing.T, err error, op string, target error) {
 	t.Helper()
-	var oe *net.OpError
-	if !errors.As(err, &oe) || oe.Op != op || !errors.Is(err, target) {
+	if oe, ok := errors.AsType[*net.OpError](err); !ok || oe.Op != op || !errors.Is(err, target) {
 		t.Fatalf("got %#v (%v); want a *net.OpError of %q around %v", err, err, op, target)
 	}
 }
@@ -215,8 +214,7 @@ func TestDeadlinesAreExact(t *testing.T) {
 			began := time.Now()
 			err := step()
 			wantOp(t, err, name, os.ErrDeadlineExceeded)
-			var ne net.Error
-			if !errors.As(err, &ne) || !ne.Timeout() {
+			if ne, ok := errors.AsType[net.Error](err); !ok || !ne.Timeout() {
 				t.Errorf("%s = %v, want a timeout", name, err)
 			}
 			if took := time.Since(began); took != 1500*time.Millisecond {
@@ -261,9 +259,8 @@ func TestConcurrentWritesAreNotInterleaved(t *testing.T) {
 			})
 		}
 		got := make([]byte, writers*each*4)
-		if _, err := io.ReadFull(p.server, got); err != nil {
-			t.Fatal(err)
-		}
+		_, err := io.ReadFull(p.server, got)
+		testkit.OK(t, err)
 		if !bytes.Equal(got, bytes.Repeat([]byte("abcd"), writers*each)) {
 			t.Error("the writes were interleaved, want each one whole")
 		}

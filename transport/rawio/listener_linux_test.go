@@ -118,9 +118,8 @@ func TestConnectionIsRegisteredWithPollerOnlyWhenItMustWait(t *testing.T) {
 	if n, err := c.Read(p); err != nil || string(p[:n]) != said {
 		t.Fatalf("Read = %q, %v, want %q", p[:n], err, said)
 	}
-	if _, err := c.Write([]byte(said)); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.Write([]byte(said))
+	testkit.OK(t, err)
 	testkit.OK(t, c.CloseWrite())
 	if got, err := io.ReadAll(there); err != nil || string(got) != said {
 		t.Fatalf("ReadAll = %q, %v, want %q", got, err, said)
@@ -261,9 +260,8 @@ func TestSockaddrDecodesMappedAndLinkLocalAddresses(t *testing.T) {
 		"[fe80::1%3]:0": {Family: unix.AF_INET6, Addr: [16]byte(net.ParseIP("fe80::1")), Scope_id: 3},
 	} {
 		var s sockaddr
-		if _, err := binary.Encode(s[:], binary.NativeEndian, in); err != nil {
-			t.Fatal(err)
-		}
+		_, err := binary.Encode(s[:], binary.NativeEndian, in)
+		testkit.OK(t, err)
 		if got := s.tcpAddr(); got.String() != want {
 			t.Errorf("tcpAddr = %s, want %s", &got, want)
 		}

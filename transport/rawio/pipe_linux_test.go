@@ -47,9 +47,8 @@ func TestPipeTimeoutShowsWhichSideStalled(t *testing.T) {
 	go func() { _, _ = io.Copy(user, endless{}) }()
 	_ = to.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
 	for {
-		if _, err := p.ReadFrom(from, 1<<20); err != nil {
-			t.Fatal(err)
-		}
+		_, err := p.ReadFrom(from, 1<<20)
+		testkit.OK(t, err)
 		if err := p.WriteTo(to); err != nil {
 			if !errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Errorf("WriteTo a stalled destination = %v, want ErrDeadlineExceeded", err)

@@ -79,7 +79,7 @@ func (l *lane) schedule(now time.Time, changes int, err error) {
 	}
 	l.retry = min(max(2*l.retry, firstRetry), maxRetry)
 	l.next = now.Add(l.retry)
-	if refusal := new(statusError); errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*statusError](err); ok {
 		l.next = now.Add(max(l.retry, min(refusal.retryAfter, maxRetryAfter)))
 	}
 }

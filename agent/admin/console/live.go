@@ -69,7 +69,7 @@ func (c *console) servePoll(w http.ResponseWriter, r *http.Request, p page, has 
 	f, err := v.follow(ctx, p, has)
 	if err != nil {
 		status := http.StatusServiceUnavailable
-		if p := new(api.Problem); errors.As(err, &p) {
+		if p, ok := errors.AsType[*api.Problem](err); ok {
 			status = p.Status
 		}
 		http.Error(w, http.StatusText(status), status)

@@ -50,9 +50,8 @@ func TestAPICallsCarryOnlyTheBrowsersCredentials(t *testing.T) {
 			calls.cookies = func(line string) { fresh += line }
 			client, err := api.NewClient(api.ClientConfig{Address: "http://localhost", Transport: calls})
 			testkit.OK(t, err)
-			if _, err := client.Whoami(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			_, err = client.Whoami(t.Context())
+			testkit.OK(t, err)
 			if has := got.Header.Get("Cookie") != ""; has != c.pass {
 				t.Errorf("the API got the cookie: %v, want %v", has, c.pass)
 			}

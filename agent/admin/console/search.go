@@ -106,8 +106,8 @@ func (v *request) first(rows int) *finder {
 
 // hasStatus reports whether err is an API error with the given HTTP status.
 func hasStatus(err error, status int) bool {
-	var p *api.Problem
-	return errors.As(err, &p) && p.Status == status
+	p, ok := errors.AsType[*api.Problem](err)
+	return ok && p.Status == status
 }
 
 func (f *finder) chip(state, name string, count int) chip {

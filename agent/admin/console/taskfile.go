@@ -105,8 +105,7 @@ func (v *request) changeTasks(changes []taskspec.Change, f taskspec.File) error 
 			v.calls.key = key + "-" + strconv.Itoa(i) // each change needs its own idempotency key
 		}
 		err := v.changeTask(c, f.Tasks[c.Task])
-		var p *api.Problem
-		if errors.As(err, &p) && i > 0 {
+		if p, ok := errors.AsType[*api.Problem](err); ok && i > 0 {
 			part := *p
 			part.Detail = sentence(c.Task+": "+p.Error()) + " " +
 				v.T("%s of %s tasks were changed before this error. Select the file again to continue.", v.Number(i),

@@ -123,8 +123,7 @@ func (c *Call) stateProblem(e *fsm.Error) *api.Problem {
 // quorumDetail describes the loss of quorum, without the errors of the individual attempts.
 func quorumDetail(err error) string {
 	detail := consensus.ErrNoQuorum.Error()
-	var q *consensus.QuorumError
-	if errors.As(err, &q) {
+	if q, ok := errors.AsType[*consensus.QuorumError](err); ok {
 		detail = q.Error()
 	}
 	if errors.Is(err, consensus.ErrUnknown) {

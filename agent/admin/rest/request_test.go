@@ -204,9 +204,8 @@ func TestChangedTablesListsWhatACommandModified(t *testing.T) {
 	}
 	old := tr.FSM.View()
 	root := fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}
-	if _, err := tr.Apply(fsm.Proposal{Actor: root, Command: &fsm.RenameCluster{Name: "c"}}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := tr.Apply(fsm.Proposal{Actor: root, Command: &fsm.RenameCluster{Name: "c"}})
+	testkit.OK(t, err)
 	if diff := cmp.Diff([]string{"cluster", "audit"}, changedTables(old.Revision(), tr.FSM.View())); diff != "" {
 		t.Errorf("changedTables after an audited command differs (-want +got):\n%s", diff)
 	}

@@ -153,9 +153,8 @@ func TestTornLastLineIsRemovedAtStart(t *testing.T) {
 				path := filepath.Join(dir, dayOf(time.Now())+ending)
 				f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
 				testkit.OK(t, err)
-				if _, err := f.WriteString(torn); err != nil {
-					t.Fatal(err)
-				}
+				_, err = f.WriteString(torn)
+				testkit.OK(t, err)
 				f.Close()
 				l = startLog(t, dir)
 				defer l.stop()

@@ -146,9 +146,8 @@ func TestMutatedCookiesNeverOpen(t *testing.T) {
 		Session: [16]byte{1, 2, 3}, Engine: peer.MakeEngineID("aaaaaaaaaaaaaaaa", "shiny"), Issued: time.Unix(1_800_000_000, 0),
 	})
 	testkit.OK(t, err)
-	if _, err := s.Open("usher", good); err != nil {
-		t.Fatal(err)
-	}
+	_, err = s.Open("usher", good)
+	testkit.OK(t, err)
 	if _, err := s.Open("usher-12345678", good); err == nil {
 		t.Error("Open under another document's cookie name succeeded, want an error")
 	}

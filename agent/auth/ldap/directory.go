@@ -163,8 +163,8 @@ func (d *Directory) Fault() string {
 }
 
 func isUnreachable(err error) bool {
-	var e *account.Error
-	return errors.As(err, &e) && e.Kind == account.Unreachable
+	e, ok := errors.AsType[*account.Error](err)
+	return ok && e.Kind == account.Unreachable
 }
 
 // tryServers runs f, and restarts it on the next server whenever one fails at any step. A failed server moves to the end of the

@@ -268,9 +268,8 @@ func testWorkingServerIsPreferredAfterFailover(t *testing.T) {
 	s := openDirectory(t)
 	s.Down["dc1.corp.example:636"] = true
 	d := s.directory(func(c *ldap.Config) { c.URLs = append(c.URLs, "ldap://dc2.corp.example") })
-	if _, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry); err != nil {
-		t.Fatal(err)
-	}
+	_, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
+	testkit.OK(t, err)
 	s.Lock(func() { s.Down["dc1.corp.example:636"], s.Down["dc2.corp.example:389"] = false, false })
 	said := ""
 	testkit.OK(t, d.Try(t.Context(), "ada", "ada pass", func(format string, args ...any) { said += fmt.Sprintf(format, args...) + "\n" }))

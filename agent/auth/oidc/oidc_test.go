@@ -222,8 +222,7 @@ func TestInvalidResponsesAndTokensAreRejected(t *testing.T) {
 			at, p := open(t, nil)
 			c.change(at)
 			u, err := signIn(t, p, c.back)
-			var e *oidc.Error
-			if !errors.As(err, &e) || e.Kind != c.kind {
+			if e, ok := errors.AsType[*oidc.Error](err); !ok || e.Kind != c.kind {
 				t.Fatalf("signIn = %+v, %v, want an error of kind %d", u, err, c.kind)
 			}
 			t.Log(err)

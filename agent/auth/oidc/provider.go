@@ -115,8 +115,7 @@ func tenantAdvice(issuer string) string {
 // loadMetadata fetches the discovery document. If it is unchanged, former is returned, because that has the signing keys cached.
 func (p *Provider) loadMetadata(ctx context.Context, former *metadata) (*metadata, error) {
 	found, err := oidc.NewProvider(oidc.ClientContext(ctx, p.client), p.cfg.Issuer)
-	var other *oidc.IssuerMismatchError
-	if errors.As(err, &other) {
+	if other, ok := errors.AsType[*oidc.IssuerMismatchError](err); ok {
 		if strings.Contains(other.Discovered, anyTenant) {
 			return nil, fail(Unreachable, "%s", tenantAdvice(other.Discovered))
 		}

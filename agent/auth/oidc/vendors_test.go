@@ -186,9 +186,8 @@ func TestNewSigningKeyIsAcceptedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at, p := open(t, nil)
 		for range 2 {
-			if _, err := signIn(t, p, begun); err != nil {
-				t.Fatal(err)
-			}
+			_, err := signIn(t, p, begun)
+			testkit.OK(t, err)
 			synctest.Wait() // the library stores the keys in the background
 			next := oidctest.New(at.Issuer, at.ClientID, at.Secret, redirect)
 			at.Serve = func(w http.ResponseWriter, r *http.Request) bool { next.ServeHTTP(w, r); return true }

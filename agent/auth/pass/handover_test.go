@@ -23,9 +23,8 @@ func TestSignInHandOverIsValidForOneMinuteAndOnlyForItsBrowserAndHost(t *testing
 		t.Fatalf("OpenAsk returned the error %v and this result (-want +got):\n%s", err, diff)
 	}
 	want := &Answer{Ask: *got, At: now, Pass: ada()}
-	if text, err = s.SealAnswer(want); err != nil {
-		t.Fatal(err)
-	}
+	text, err = s.SealAnswer(want)
+	testkit.OK(t, err)
 	answer, err := s.OpenAnswer(text)
 	if diff := cmp.Diff(want, answer, cmp.AllowUnexported(Ask{})); err != nil || diff != "" {
 		t.Fatalf("OpenAnswer returned the error %v and this result (-want +got):\n%s", err, diff)

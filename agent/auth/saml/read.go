@@ -102,8 +102,7 @@ func (p *Provider) explain(err error, redirect string) error {
 	if errors.As(err, &invalid) {
 		err = invalid.PrivateErr
 	}
-	var status wire.ErrBadStatus
-	if errors.As(err, &status) {
+	if status, ok := errors.AsType[wire.ErrBadStatus](err); ok {
 		return account.Fail(account.Refused, "the provider did not sign the user in: %.256q", status.Error())
 	}
 	for _, is := range []struct {

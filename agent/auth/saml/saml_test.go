@@ -79,13 +79,9 @@ func (s *federation) answer(id string, answer func(*samltest.Answer)) string {
 	s.Helper()
 	s.there.Answer = answer
 	to, err := s.here.Address(context.Background(), callback, account.Login{State: "state", ID: id})
-	if err != nil {
-		s.Fatal(err)
-	}
+	testkit.OK(s, err)
 	back, form, err := s.there.Form(to)
-	if err != nil {
-		s.Fatal(err)
-	}
+	testkit.OK(s, err)
 	if back != callback || form.Get("RelayState") != "state" {
 		s.Errorf("the form posts to %s with the state %q, want the callback and the same state", back, form.Get("RelayState"))
 	}
@@ -280,9 +276,8 @@ func TestFaultIsReportedOnlyWhileAllSignInsFail(t *testing.T) {
 func TestResponseCannotBeReplayed(t *testing.T) {
 	withFederation(t, nil, func(s *federation) {
 		text := s.answer("id-1", nil)
-		if _, err := s.send("id-1", text); err != nil {
-			t.Fatal(err)
-		}
+		_, err := s.send("id-1", text)
+		testkit.OK(t, err)
 		if _, err := s.send("id-1", text); kindOf(err) != account.Unbelieved || !strings.Contains(err.Error(), "already been used") {
 			t.Errorf("Read of a used response = %v, want it rejected as already used", err)
 		}
@@ -435,9 +430,8 @@ func TestAttributesMatchByFullNameOrLastSegment(t *testing.T) {
 // keys stay valid while the metadata is unreachable.
 func TestNewProviderKeyIsAcceptedAfterAMinute(t *testing.T) {
 	withFederation(t, nil, func(s *federation) {
-		if _, err := s.signIn(nil); err != nil {
-			t.Fatal(err)
-		}
+		_, err := s.signIn(nil)
+		testkit.OK(t, err)
 		s.there.NewKey()
 		if _, err := s.signIn(nil); kindOf(err) != account.Unreachable || !strings.Contains(err.Error(), "not in its metadata") {
 			t.Errorf("signIn right after the key changed = %v, want Unreachable with \"not in its metadata\"", err)
@@ -583,9 +577,8 @@ func TestRecheckIsSkippedWhileProviderIsDown(t *testing.T) {
 	elsewhere := func(c *Config) { c.MetadataURL = "https://federation.example.com/metadata" }
 	for _, source := range []func(*Config){fromFile, elsewhere} {
 		withFederation(t, source, func(s *federation) {
-			if _, err := s.signIn(nil); err != nil {
-				t.Fatal(err)
-			}
+			_, err := s.signIn(nil)
+			testkit.OK(t, err)
 			s.down = true
 			s.wantRecheck("connections are refused", false)
 			s.down = false
@@ -610,9 +603,8 @@ func TestRecheckRunsIfOnlyBrowsersReachTheProvider(t *testing.T) {
 	withFederation(t, fromFile, func(s *federation) {
 		s.down = true
 		s.wantRecheck("nothing shows that it is up", false)
-		if _, err := s.signIn(nil); err != nil {
-			t.Fatal(err)
-		}
+		_, err := s.signIn(nil)
+		testkit.OK(t, err)
 		s.wantRecheck("a browser has reached it", true)
 	})
 }

@@ -95,9 +95,8 @@ func TestCertificateIsReissuedWhenTheAuthorityChanges(t *testing.T) {
 	s.Signer = func() []byte { return ca.cert.Leaf.Raw }
 	for _, name := range []string{"first", "second"} {
 		var err error
-		if ca, err = read(write(t, t.TempDir(), name, 1, time.Now().AddDate(1, 0, 0), name)); err != nil {
-			t.Fatal(err)
-		}
+		ca, err = read(write(t, t.TempDir(), name, 1, time.Now().AddDate(1, 0, 0), name))
+		testkit.OK(t, err)
 		c, err := s.Get(nil)
 		testkit.OK(t, err)
 		if err := ca.cert.Leaf.CheckSignature(c.Leaf.SignatureAlgorithm, c.Leaf.RawTBSCertificate, c.Leaf.Signature); err != nil {

@@ -116,9 +116,8 @@ func shownBy(t *testing.T, file string, add func(place, text string)) {
 	trees := map[string]*parse.Tree{}
 	tree := parse.New(file)
 	tree.Mode = parse.SkipFuncCheck
-	if _, err := tree.Parse(string(b), "", "", trees); err != nil {
-		t.Fatal(err)
-	}
+	_, err = tree.Parse(string(b), "", "", trees)
+	testkit.OK(t, err)
 	for _, tree := range trees {
 		shownByTemplate(t, tree, tree.Root, add)
 	}

@@ -16,9 +16,8 @@ func writeDigits(t *testing.T, path, digits string) string {
 	testkit.OK(t, f.open())
 	defer f.Close()
 	for _, d := range []byte(digits) {
-		if _, err := f.Write([]byte{d}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := f.Write([]byte{d})
+		testkit.OK(t, err)
 	}
 	names, _ := filepath.Glob(path + "*")
 	for i, name := range names {

@@ -4,15 +4,15 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestOpenLogViewerOnlyDelaysRotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usher.log")
 	writeDigits(t, path, "012")
 	viewer, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	during := writeDigits(t, path, "3456789abc")
 	_ = viewer.Close()
 	if after := writeDigits(t, path, "d"); during != "23456789abc 01" || after != "d 23456789abc 01" {

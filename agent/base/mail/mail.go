@@ -43,7 +43,7 @@ var (
 
 // refusal describes a failed step. It wraps the step's error only if the server has refused it permanently.
 func refusal(step, err error, text string) error {
-	if reply := new(textproto.Error); errors.As(err, &reply) && reply.Code/100 == 5 {
+	if reply, ok := errors.AsType[*textproto.Error](err); ok && reply.Code/100 == 5 {
 		return fmt.Errorf("%w: %s", step, text)
 	}
 	return errors.New(step.Error() + ": " + text)

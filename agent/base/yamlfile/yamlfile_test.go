@@ -95,8 +95,7 @@ func TestAmbiguousAndFractionalNumbersAreRejected(t *testing.T) {
 
 // said formats an error together with its advice.
 func said(err error) string {
-	var fault *Error
-	if errors.As(err, &fault) {
+	if fault, ok := errors.AsType[*Error](err); ok {
 		return fault.Error() + "; " + fault.Next
 	}
 	return fmt.Sprint(err)

@@ -54,9 +54,8 @@ func newVoters(t *testing.T, n int) *voters {
 	}
 	for i := 1; i < n; i++ {
 		row := &fsm.AdmitNode{TokenID: "jjjj", Node: voterRow(i)}
-		if _, err := v.stores[0].Apply(t.Context(), fsm.Proposal{Command: row}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := v.stores[0].Apply(t.Context(), fsm.Proposal{Command: row})
+		testkit.OK(t, err)
 		testkit.OK(t, v.stores[0].AddVoter(t.Context(), voterID(i)))
 	}
 	return v

@@ -83,7 +83,7 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 	}
 	_, err := a.Propose(ctx, standbyCommand(change))
 	// A rejection is not a fault: another change was committed first.
-	if refused := (*fsm.Error)(nil); errors.As(err, &refused) {
+	if _, ok := errors.AsType[*fsm.Error](err); ok {
 		a.Log.Debug().Err(err).Msg("the set of active nodes was not changed")
 		return false, nil
 	}

@@ -37,9 +37,8 @@ func file(t testing.TB, content []byte) []byte {
 	var b bytes.Buffer
 	w, err := NewWriter(&b, testHeader(), rand.Reader, flip)
 	testkit.OK(t, err)
-	if _, err := w.Write(content); err != nil {
-		t.Fatal(err)
-	}
+	_, err = w.Write(content)
+	testkit.OK(t, err)
 	testkit.OK(t, w.Close())
 	return b.Bytes()
 }
@@ -68,9 +67,8 @@ func TestBackupOfAnySizeReadsBackUnchanged(t *testing.T) {
 	for _, n := range []int{0, 1, chunkSize - 1, chunkSize, chunkSize + 1, 3 * chunkSize} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			content := make([]byte, n)
-			if _, err := rand.Read(content); err != nil {
-				t.Fatal(err)
-			}
+			_, err := rand.Read(content)
+			testkit.OK(t, err)
 			b := file(t, content)
 			h, got, err := read(b)
 			if err != nil || !bytes.Equal(got, content) {

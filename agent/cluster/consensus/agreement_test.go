@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -19,9 +20,8 @@ func TestNodesDetectDivergedState(t *testing.T) {
 		defer c.stopAll()
 		write := func(value string) {
 			t.Helper()
-			if _, err := l.store.Apply(t.Context(), putIf("row", value, 0)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := l.store.Apply(t.Context(), putIf("row", value, 0))
+			testkit.OK(t, err)
 			time.Sleep(3 * time.Second)
 		}
 		write("a")
@@ -34,9 +34,8 @@ func TestNodesDetectDivergedState(t *testing.T) {
 		cmd, _ := fsm.Encode(&fsm.RenameCluster{Name: "other"})
 		for m, command := range map[*member]fsm.CommandID{l: {8}, third: {8}, odd: {9}} { // keeps all nodes at the same revision
 			entry, _ := fsm.EncodeEntry(fsm.Entry{Items: []fsm.Item{{ID: command, Known: m.store.View().Revision(), Command: cmd}}})
-			if _, err := m.fsm.Apply(entry); err != nil {
-				t.Fatal(err)
-			}
+			_, err := m.fsm.Apply(entry)
+			testkit.OK(t, err)
 		}
 		write("b")
 		for _, m := range []*member{l, third} {

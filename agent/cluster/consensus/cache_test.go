@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -54,9 +55,8 @@ func TestNodeServesCachedStateBeforeThereIsALeader(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
 		l := c.leader("")
-		if _, err := l.store.Apply(t.Context(), set("session.scope", "document")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.store.Apply(t.Context(), set("session.scope", "document"))
+		testkit.OK(t, err)
 		time.Sleep(12 * time.Second) // the cache is written at most every ten seconds
 		c.stopAll()
 		c.start(c.ids[2])
@@ -67,9 +67,8 @@ func TestNodeServesCachedStateBeforeThereIsALeader(t *testing.T) {
 		newer := v.Newer()
 		c.start(c.ids[0])
 		c.leader("")
-		if _, err := c.nodes[c.ids[2]].store.Read(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		_, err = c.nodes[c.ids[2]].store.Read(t.Context())
+		testkit.OK(t, err)
 		select {
 		case <-newer:
 		default:
@@ -93,9 +92,8 @@ func TestCacheWrittenDuringLogReplayIsNotTreatedAsCurrent(t *testing.T) {
 		for i, step := range steps {
 			if l := c.leader(""); step.report {
 				report := &fsm.ReportNode{ID: m.id, Boot: m.boot, FeatureLevel: 2}
-				if _, err := l.store.Apply(t.Context(), fsm.Proposal{Command: report}); err != nil {
-					t.Fatal(err)
-				}
+				_, err := l.store.Apply(t.Context(), fsm.Proposal{Command: report})
+				testkit.OK(t, err)
 			}
 			time.Sleep(2 * cacheInterval)
 			if c.stop(m.id); step.lose {

@@ -119,9 +119,8 @@ func TestPeerClocksAreMeasuredOncePerInterval(t *testing.T) {
 // stampedBy writes a row on a member and returns the row's timestamp.
 func stampedBy(t *testing.T, m *member, name string) time.Time {
 	t.Helper()
-	if _, err := m.store.Propose(t.Context(), put(name)); err != nil {
-		t.Fatal(err)
-	}
+	_, err := m.store.Propose(t.Context(), put(name))
+	testkit.OK(t, err)
 	return m.store.View().At()
 }
 
@@ -224,9 +223,8 @@ func TestNewLeaderWithVeryWrongClockStepsDown(t *testing.T) {
 					return st.Leader != "" && c.nodes[st.Leader].ahead.Load() == 0 && st.Term == term+2
 				}
 				c.within(50*time.Millisecond, "a node with a good clock leads in the next term", good)
-				if _, err := l.store.Apply(t.Context(), put(fmt.Sprintf("row-%d", k))); err != nil {
-					t.Fatal(err)
-				}
+				_, err := l.store.Apply(t.Context(), put(fmt.Sprintf("row-%d", k)))
+				testkit.OK(t, err)
 				time.Sleep(2 * time.Second)
 				if !good() {
 					t.Errorf("%s leads in term %d, want a node with a correct clock two terms after %d",

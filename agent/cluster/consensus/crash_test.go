@@ -564,9 +564,8 @@ func TestSecondRankedVoterWinsIfFirstHasOlderLog(t *testing.T) {
 		term, began := l.store.Status().Term, time.Now()
 		second.store.crashStated(first.id, l.id, term, first.store.pulseState())
 		second.store.crash.Restarted(l.id)
-		if _, err := l.store.Propose(t.Context(), put("row")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.store.Propose(t.Context(), put("row"))
+		testkit.OK(t, err)
 		c.muteRaft(l.id)
 		c.unmute(first.id)
 		if a, b := first.store.logEnd(), second.store.logEnd(); a.Index >= b.Index {

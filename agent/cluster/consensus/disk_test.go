@@ -39,9 +39,8 @@ func TestEndOfLogIsRecordedPeriodicallyAndAtStop(t *testing.T) {
 		time.Sleep(2 * 5 * time.Second)
 		raftDir := filepath.Join(l.dir, "raft")
 		for range 5 {
-			if _, err := l.store.Apply(t.Context(), set("session.scope", "document")); err != nil {
-				t.Fatal(err)
-			}
+			_, err := l.store.Apply(t.Context(), set("session.scope", "document"))
+			testkit.OK(t, err)
 		}
 		last := l.store.Status().LastIndex
 		if got := onDisk(t, raftDir); got.Index >= last {
@@ -51,9 +50,8 @@ func TestEndOfLogIsRecordedPeriodicallyAndAtStop(t *testing.T) {
 		if got := onDisk(t, raftDir); got.Index != last || got.Term != l.store.Status().Term {
 			t.Fatalf("while running: mark %+v, want entry %d of term %d", got, last, l.store.Status().Term)
 		}
-		if _, err := l.store.Apply(t.Context(), set("session.scope", "browser")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.store.Apply(t.Context(), set("session.scope", "browser"))
+		testkit.OK(t, err)
 		last = l.store.Status().LastIndex
 		c.stop(l.id)
 		if got := onDisk(t, raftDir); got.Index != last {
@@ -92,9 +90,8 @@ func TestFollowerWithTruncatedLogDoesNotStart(t *testing.T) {
 		if follower == l {
 			follower = c.nodes[c.ids[2]]
 		}
-		if _, err := l.store.Apply(t.Context(), set("session.scope", "document")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.store.Apply(t.Context(), set("session.scope", "document"))
+		testkit.OK(t, err)
 		time.Sleep(time.Second)
 		c.stop(follower.id)
 		dir := filepath.Join(follower.dir, "raft")
@@ -105,8 +102,7 @@ func TestFollowerWithTruncatedLogDoesNotStart(t *testing.T) {
 		clear(segment[300:])
 		testkit.OK(t, os.WriteFile(all[len(all)-1], segment, 0o600))
 		_, err = disk.Open(dir, zerolog.Nop())
-		var d *disk.DamageError
-		if !errors.As(err, &d) {
+		if _, ok := errors.AsType[*disk.DamageError](err); !ok {
 			t.Fatalf("disk.Open = %v, want a DamageError", err)
 		}
 	})
@@ -120,9 +116,8 @@ func TestSoleSurvivorRecoversAsOnlyVoter(t *testing.T) {
 		defer c.stopAll()
 		survivor := c.others(l)[0]
 		for _, v := range []string{"document", "browser", "document"} {
-			if _, err := l.store.Apply(t.Context(), set("session.scope", v)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := l.store.Apply(t.Context(), set("session.scope", v))
+			testkit.OK(t, err)
 		}
 		time.Sleep(time.Second)
 		term := l.store.Status().Term
@@ -145,9 +140,8 @@ func TestSoleSurvivorRecoversAsOnlyVoter(t *testing.T) {
 		}
 
 		survivor.dir = t.TempDir()
-		if stores, err = disk.Open(filepath.Join(survivor.dir, "raft"), zerolog.Nop()); err != nil {
-			t.Fatal(err)
-		}
+		stores, err = disk.Open(filepath.Join(survivor.dir, "raft"), zerolog.Nop())
+		testkit.OK(t, err)
 		testkit.OK(t, stores.BootstrapFrom(survivor.id, s))
 		if b, err := stores.LastBoot(); err != nil || b.Number != 7 {
 			t.Errorf("LastBoot() = %d, %v, want 7", b.Number, err)
@@ -207,9 +201,8 @@ func TestLeaderWithAHangingDiskIsReplaced(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 		l.slow.Store(0)
 		next := c.leader(l.id)
-		if _, err := next.store.Apply(t.Context(), set("log.level", "warn")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := next.store.Apply(t.Context(), set("log.level", "warn"))
+		testkit.OK(t, err)
 		if took := time.Since(began); took >= hang {
 			t.Errorf("the next write succeeded after %s, want it while the disk still hangs", took)
 		}
@@ -266,16 +259,14 @@ func TestSnapshotRateLimitSlowsWritingButNotShutdownOrStartup(t *testing.T) {
 		defer c.stopAll()
 		l := c.nodes[c.ids[0]]
 		put := func(i int) {
-			if _, err := l.store.Apply(t.Context(), secret(i)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := l.store.Apply(t.Context(), secret(i))
+			testkit.OK(t, err)
 		}
 		for i := range 20 {
 			put(i)
 		}
-		if _, err := l.store.Apply(t.Context(), set("raft.snapshot_rate", "64KiB")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.store.Apply(t.Context(), set("raft.snapshot_rate", "64KiB"))
+		testkit.OK(t, err)
 		began := time.Now()
 		testkit.OK(t, l.store.raft.Snapshot().Error())
 		if took := time.Since(began); (took - 14950*time.Millisecond).Abs() > 100*time.Millisecond {
@@ -352,9 +343,8 @@ func TestLogSizeStaysBoundedUnderContinuousWrites(t *testing.T) {
 		write := func(n int) {
 			t.Helper()
 			for i := range n {
-				if _, err := l.store.Apply(t.Context(), putIf(fmt.Sprintf("key-%d", i%4), text, 0)); err != nil {
-					t.Fatal(err)
-				}
+				_, err := l.store.Apply(t.Context(), putIf(fmt.Sprintf("key-%d", i%4), text, 0))
+				testkit.OK(t, err)
 			}
 		}
 		bounded := func() {

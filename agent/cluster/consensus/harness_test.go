@@ -159,18 +159,16 @@ func (c *group) start(i peer.ID) {
 	c.t.Helper()
 	m := c.nodes[i]
 	var err error
-	if m.stores, err = disk.Open(filepath.Join(m.dir, "raft"), zerolog.Nop()); err != nil {
-		c.t.Fatal(err)
-	}
+	m.stores, err = disk.Open(filepath.Join(m.dir, "raft"), zerolog.Nop())
+	testkit.OK(c.t, err)
 	m.stores.Logs = slowLog{m.stores.Logs, &m.slow}
 	m.stores.Stable = slowStable{dying{m.stores.Stable, &m.lives}, &m.slowly}
 	m.lives.Store(math.MaxInt64)
 	ln, err := c.hosts[i].Listen(c.t.Context(), "tcp", ":14747")
 	testkit.OK(c.t, err)
 	m.ln = &tracked{Listener: ln, conns: make(chan net.Conn, 1000)}
-	if m.pulseLn, err = c.hosts[i].Listen(c.t.Context(), "tcp", pulsePort); err != nil {
-		c.t.Fatal(err)
-	}
+	m.pulseLn, err = c.hosts[i].Listen(c.t.Context(), "tcp", pulsePort)
+	testkit.OK(c.t, err)
 	m.fsm = fsm.New(fsm.Options{})
 	m.boot++
 	m.store, err = Open(Config{
@@ -284,9 +282,8 @@ func (c *group) within(d time.Duration, what string, so func() bool) {
 func (c *group) agree() {
 	c.t.Helper()
 	l := c.leader("")
-	if _, err := l.store.Read(c.t.Context()); err != nil {
-		c.t.Fatal(err)
-	}
+	_, err := l.store.Read(c.t.Context())
+	testkit.OK(c.t, err)
 	for _, m := range c.others(l) {
 		// Entries may still be in flight, even of canceled writes, so keep the first two views that match.
 		a, b := m.fsm.View(), l.fsm.View()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -21,8 +22,7 @@ func TestHeartbeatsGoToAllFollowersTogether(t *testing.T) {
 		time.Sleep(election)
 		var last time.Time
 		for range 4000 {
-			time.Sleep(election / 200)
-			synctest.Wait()
+			synctest.Sleep(election / 200)
 			at, other := l.store.lastHeartbeat(raft.ServerID(followers[0])),
 				l.store.lastHeartbeat(raft.ServerID(followers[1]))
 			if time.Since(at) < election/20 || time.Since(other) < election/20 {
@@ -156,9 +156,8 @@ func TestDelayedRedundantAppendDoesNotDelayWrites(t *testing.T) {
 		for i := range 20 {
 			time.Sleep(time.Duration(i) * 37 * time.Millisecond)
 			began := time.Now()
-			if _, err := l.store.Propose(t.Context(), fsm.Proposal{Command: &fsm.RevokeToken{ID: "t"}}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := l.store.Propose(t.Context(), fsm.Proposal{Command: &fsm.RevokeToken{ID: "t"}})
+			testkit.OK(t, err)
 			if took := time.Since(began); took > 10*time.Millisecond {
 				t.Errorf("write %d took %v with 1ms of latency, want at most 10ms", i, took)
 			}

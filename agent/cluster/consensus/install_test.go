@@ -34,9 +34,8 @@ func newReceiver(t *testing.T, commands ...fsm.Proposal) *receiver {
 	c := newTrio(t)
 	l := c.leader("")
 	for _, p := range commands {
-		if _, err := l.store.Apply(t.Context(), p); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.store.Apply(t.Context(), p)
+		testkit.OK(t, err)
 	}
 	r := &receiver{t: t, c: c, m: c.others(l)[0], from: l.id}
 	testkit.OK(t, l.store.Snapshot())
@@ -46,9 +45,8 @@ func newReceiver(t *testing.T, commands ...fsm.Proposal) *receiver {
 	}
 	meta, data, err := l.stores.Snapshots.Open(metas[0].ID)
 	testkit.OK(t, err)
-	if r.snap, err = io.ReadAll(data); err != nil {
-		t.Fatal(err)
-	}
+	r.snap, err = io.ReadAll(data)
+	testkit.OK(t, err)
 	r.conf = meta.Configuration
 	data.Close()
 	c.stopAll()
@@ -229,16 +227,14 @@ func TestStalledObsoleteSnapshotDoesNotBlockAppends(t *testing.T) {
 			var resp raft.InstallSnapshotResponse
 			done <- r.send.InstallSnapshot(raft.ServerID(r.m.id), raft.ServerAddress(r.m.id), req, &resp, stall)
 		}()
-		if _, err := resume.Write(make([]byte, part)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := resume.Write(make([]byte, part))
+		testkit.OK(t, err)
 		synctest.Wait()
 		if !r.entries(3, disk.Position{Index: 54, Term: 3}, run(3, 55, 1)...) {
 			t.Fatal("AppendEntries during the stalled snapshot was rejected, want success")
 		}
-		if _, err := resume.Write(make([]byte, part)); err != nil {
-			t.Fatal(err)
-		}
+		_, err = resume.Write(make([]byte, part))
+		testkit.OK(t, err)
 		resume.Close()
 		testkit.OK(t, <-done)
 		r.holds(51, 55)
@@ -361,9 +357,8 @@ func TestSnapshotReplacesStaleLogLeftByCrash(t *testing.T) {
 		r.follow(disk.Position{Index: 50, Term: 3}, 5)
 		sink, err := r.m.stores.Snapshots.Create(1, 52, 4, r.conf, 1, r.send)
 		testkit.OK(t, err)
-		if _, err := sink.Write(r.snap); err != nil {
-			t.Fatal(err)
-		}
+		_, err = sink.Write(r.snap)
+		testkit.OK(t, err)
 		testkit.OK(t, sink.Close())
 		r.c.stop(r.m.id)
 		r.c.start(r.m.id)
@@ -391,9 +386,8 @@ func TestElectionWaitsUntilSnapshotIsInstalled(t *testing.T) {
 		stood := make(chan error)
 		go func() { stood <- r.m.store.trans.stand(t.Context(), raft.ServerID(r.m.id)) }()
 		synctest.Wait()
-		if _, err := more.Write(r.snap); err != nil {
-			t.Fatal(err)
-		}
+		_, err := more.Write(r.snap)
+		testkit.OK(t, err)
 		more.Close()
 		if !<-done {
 			t.Error("InstallSnapshot was rejected, want success")

@@ -53,9 +53,8 @@ func TestHandoverWaitsForLaggingVoter(t *testing.T) {
 		to := c.others(l)[0]
 		c.muteRaft(to.id)
 		for i := range 20 {
-			if _, err := l.store.Propose(t.Context(), put(fmt.Sprintf("row-%d", i))); err != nil {
-				t.Fatal(err)
-			}
+			_, err := l.store.Propose(t.Context(), put(fmt.Sprintf("row-%d", i)))
+			testkit.OK(t, err)
 		}
 		if at, err := l.store.Progress(t.Context(), to.id); err != nil || at >= l.store.Status().LastIndex {
 			t.Fatalf("Progress = %d, %v, want the voter to be behind", at, err)
@@ -274,8 +273,7 @@ func TestHandoverMakesChosenVoterLeader(t *testing.T) {
 		if took := time.Since(began); took > 500*time.Millisecond {
 			t.Fatalf("Handover took %v, want at most 500ms", took)
 		}
-		if _, err := l.store.Apply(t.Context(), set("session.scope", "document")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.store.Apply(t.Context(), set("session.scope", "document"))
+		testkit.OK(t, err)
 	})
 }

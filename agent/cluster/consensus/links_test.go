@@ -43,9 +43,8 @@ func cutOffAndReturn(t *testing.T, away, every time.Duration, moves, fails bool)
 	c.net.Isolate(c.hosts[gone.id])
 	gone.noRaft.Store(fails)
 	for k, began := 0, time.Now(); time.Since(began) < away; k++ {
-		if _, err := l.store.Apply(t.Context(), put(fmt.Sprintf("row-%d", k))); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.store.Apply(t.Context(), put(fmt.Sprintf("row-%d", k)))
+		testkit.OK(t, err)
 		if moves && k == int(10*time.Second/every) {
 			testkit.OK(t, l.store.Handover(t.Context(), other.id))
 			l = other

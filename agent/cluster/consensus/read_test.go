@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -18,9 +19,8 @@ func TestDeposedLeaderServesNoStaleRead(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
 		old := c.leader("")
-		if _, err := old.store.Apply(t.Context(), putIf("row", "old", 0)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := old.store.Apply(t.Context(), putIf("row", "old", 0))
+		testkit.OK(t, err)
 		time.Sleep(time.Second)
 		if v, err := old.store.ReadHere(t.Context()); err != nil || string(v.Secret("row").Sealed) != "old" {
 			t.Fatalf("ReadHere on the leader: error %v, want row = old", err)
@@ -29,9 +29,8 @@ func TestDeposedLeaderServesNoStaleRead(t *testing.T) {
 		next := c.others(old)[0]
 		c.stand(next)
 		c.within(100*time.Millisecond, "another node leads", func() bool { return next.store.Status().IsLeader })
-		if _, err := next.store.Propose(t.Context(), putIf("row", "new", 0)); err != nil {
-			t.Fatal(err)
-		}
+		_, err = next.store.Propose(t.Context(), putIf("row", "new", 0))
+		testkit.OK(t, err)
 		for old.store.Status().IsLeader { // the old leader has not yet noticed that it was deposed
 			v, err := old.store.ReadHere(t.Context())
 			if err == nil {
@@ -59,9 +58,8 @@ func TestNewLeaderAppliesEarlierTermsBeforeReading(t *testing.T) {
 		time.Sleep(time.Second)
 		next, third := c.others(old)[0], c.others(old)[1]
 		c.net.SetDelay(5 * time.Millisecond)
-		if _, err := old.store.Propose(t.Context(), put("row")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := old.store.Propose(t.Context(), put("row"))
+		testkit.OK(t, err)
 		c.muteRaft(old.id)
 		// Only one follower had to store the write, so elect the one that has it.
 		if next.store.Status().LastIndex < third.store.Status().LastIndex {
@@ -226,9 +224,8 @@ func TestReadsOnEveryNodeSeeAcknowledgedWrites(t *testing.T) {
 		for k := range writes {
 			at := c.nodes[c.ids[k%3]]
 			name := fmt.Sprintf("row-%d", k)
-			if _, err := at.store.Apply(t.Context(), put(name)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := at.store.Apply(t.Context(), put(name))
+			testkit.OK(t, err)
 			for _, i := range c.ids {
 				v, err := c.nodes[i].store.Read(t.Context())
 				if err != nil || v.Secret(name) == nil {
@@ -255,9 +252,8 @@ func TestFollowerReadWaitsForReplication(t *testing.T) {
 		time.Sleep(time.Second)
 		behind := c.others(l)[0]
 		c.muteRaft(behind.id)
-		if _, err := l.store.Propose(t.Context(), put("row")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := l.store.Propose(t.Context(), put("row"))
+		testkit.OK(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if v, err := behind.store.Read(ctx); err == nil {

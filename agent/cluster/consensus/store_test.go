@@ -35,9 +35,8 @@ func TestIsolatedLeaderIsReplacedAndCatchesUp(t *testing.T) {
 		began := time.Now()
 		l2 := c.leader(l.id)
 		t.Logf("a new leader after %v", time.Since(began))
-		if _, err := l2.store.Apply(t.Context(), set("session.scope", "browser")); err != nil {
-			t.Fatal(err)
-		}
+		_, err = l2.store.Apply(t.Context(), set("session.scope", "browser"))
+		testkit.OK(t, err)
 		// The old leader serves only its stale view.
 		c.within(noticedWithin, "the old leader notices", func() bool { return !l.store.Status().IsLeader })
 		if _, err := l.store.Apply(t.Context(), set("session.scope", "document")); !errors.Is(err, ErrNoQuorum) {
@@ -74,9 +73,8 @@ func TestRestartRestoresStateFromSnapshot(t *testing.T) {
 		defer c.stopAll()
 		l := c.leader("")
 		for _, v := range []string{"document", "browser", "document"} {
-			if _, err := l.store.Apply(t.Context(), set("session.scope", v)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := l.store.Apply(t.Context(), set("session.scope", v))
+			testkit.OK(t, err)
 		}
 		testkit.OK(t, l.store.Snapshot())
 		want := l.store.View()

@@ -52,9 +52,8 @@ func TestReturningNodeAcceptsLeaderItDoesNotKnow(t *testing.T) {
 					c.stop(old)
 				}
 				away.end(c, gone)
-				if _, err := first.store.Apply(t.Context(), put("second")); err != nil {
-					t.Fatal(err)
-				}
+				_, err := first.store.Apply(t.Context(), put("second"))
+				testkit.OK(t, err)
 				c.within(caughtUpWithin, "the node follows the new leader", func() bool {
 					return gone.store.Leader() == first.id && gone.fsm.View().Hash() == first.fsm.View().Hash()
 				})
@@ -112,8 +111,7 @@ func TestDialFailuresAreReportedAsNetworkErrors(t *testing.T) {
 	errNoRoute := errors.New("no address is known")
 	s := stream{dial: func(context.Context, peer.ID) (net.Conn, error) { return nil, errNoRoute }}
 	_, err := s.Dial("x", time.Second)
-	var op *net.OpError
-	if !errors.As(err, &op) || !errors.Is(err, errNoRoute) {
+	if _, ok := errors.AsType[*net.OpError](err); !ok || !errors.Is(err, errNoRoute) {
 		t.Fatalf("Dial = %v, want a *net.OpError that wraps the cause", err)
 	}
 }

@@ -42,9 +42,7 @@ func TestDeadPooledConnectionDoesNotDelayElection(t *testing.T) {
 		var resp raft.RequestPreVoteResponse
 		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(first.id), Addr: []byte(first.id)}
 		req := &raft.RequestPreVoteRequest{RPCHeader: header}
-		if err := first.store.trans.RequestPreVote(raft.ServerID(other.id), raft.ServerAddress(other.id), req, &resp); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, first.store.trans.RequestPreVote(raft.ServerID(other.id), raft.ServerAddress(other.id), req, &resp))
 		c.crash(other.id)
 		c.start(other.id)
 		time.Sleep(12 * time.Second)

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -110,9 +111,8 @@ func TestRemovedNodeCannotBePromoted(t *testing.T) {
 				Node: fsm.Node{ID: other, Name: "n2", Class: peer.ClassServer, Weight: 100, KeyHash: make([]byte, 32)}},
 			remove.Command,
 		} {
-			if _, err := l.store.Apply(t.Context(), fsm.Proposal{Command: cmd}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := l.store.Apply(t.Context(), fsm.Proposal{Command: cmd})
+			testkit.OK(t, err)
 		}
 		if err := l.store.AddVoter(t.Context(), other); err == nil || slices.Contains(l.store.Status().Voters, other) {
 			t.Errorf("AddVoter of a removed node = %v, want an error and no vote", err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -69,9 +70,8 @@ func TestStreamsAcceptOnlyValidStateExchanges(t *testing.T) {
 			{"a user message longer than memory", message(8, map[string]any{"UserMsgLen": int64(1) << 60}), false},
 		} {
 			conn := nd.dialAs(t, other, streamPort)
-			if _, err := conn.Write(tc.send); err != nil {
-				t.Fatal(err)
-			}
+			_, err := conn.Write(tc.send)
+			testkit.OK(t, err)
 			conn.SetReadDeadline(time.Now().Add(time.Second))
 			answer, err := io.ReadAll(conn)
 			conn.Close()
@@ -106,9 +106,8 @@ func TestPacketsAreNeverDecompressed(t *testing.T) {
 		} {
 			seq := uint64(i + 1)
 			msg := append([]byte{8}, encodeReport(report{ID: id, Boot: 1, Load: peer.Load{Seq: seq}})...)
-			if _, err := conn.Write(appendFrame(nil, tc.wrap(msg))); err != nil {
-				t.Fatal(err)
-			}
+			_, err := conn.Write(appendFrame(nil, tc.wrap(msg)))
+			testkit.OK(t, err)
 			time.Sleep(100 * time.Millisecond)
 			if arrived := nd.m.reports.load(id, 1).Seq == seq; arrived != tc.arrives {
 				t.Errorf("%s: the report arrived = %v, want %v", tc.name, arrived, tc.arrives)

@@ -47,9 +47,8 @@ func TestMalformedOrSilentInboundConnectionIsClosed(t *testing.T) {
 				nd.start()
 				conn := nd.dialAs(t, other, packetPort)
 				defer conn.Close()
-				if _, err := conn.Write(tc.send); err != nil {
-					t.Fatal(err)
-				}
+				_, err := conn.Write(tc.send)
+				testkit.OK(t, err)
 				if tc.after > 0 && ended(conn, tc.after-time.Millisecond) {
 					t.Error("the connection was closed before its idle timeout, want it open")
 				}

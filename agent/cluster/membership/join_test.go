@@ -111,8 +111,7 @@ func TestJoiningNodeGossipsItsReportOnceItsClusterTurnsOutSmall(t *testing.T) {
 		nd.start()
 		c.settle()
 		nd.m.Report(peer.Load{CPUPermille: 7})
-		time.Sleep(forwardEvery + urgentPause/2)
-		synctest.Wait()
+		synctest.Sleep(forwardEvery + urgentPause/2)
 		if sent := value(t, nd.m.metrics.reportsSent); sent != 1 || !nd.m.transport.pool.large.Load() {
 			t.Fatalf("the joining node has sent %d reports, want one, as in a large cluster", sent)
 		}

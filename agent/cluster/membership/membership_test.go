@@ -199,9 +199,8 @@ func TestOpenRejectsInvalidConfigAndClosesListeners(t *testing.T) {
 		"no listener": {func(c *Config) { c.Streams.Close(); c.Streams = nil }, "required"},
 		"metrics twice": {func(c *Config) {
 			r := prometheus.NewRegistry()
-			if _, err := newMetrics(r); err != nil {
-				t.Fatal(err)
-			}
+			_, err := newMetrics(r)
+			testkit.OK(t, err)
 			c.Registerer = r
 		}, "register metrics"},
 	} {

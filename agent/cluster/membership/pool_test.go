@@ -36,9 +36,8 @@ func testPool(t *testing.T, fn func(t *testing.T, b *poolTest)) {
 		b := &poolTest{net: n, a: n.Host("a", "10.0.0.1"), b: n.Host("b", "10.0.0.2"), to: endpoint{"b", "10.0.0.2:1"}}
 		b.listen(t)
 		var err error
-		if b.metrics, err = newMetrics(nil); err != nil {
-			t.Fatal(err)
-		}
+		b.metrics, err = newMetrics(nil)
+		testkit.OK(t, err)
 		cfg := Config{Log: zerolog.Nop(), Delivers: delivers, Leads: func(peer.ID) bool { return false }}
 		cfg.Dial = func(ctx context.Context, _ peer.ID, addr string, _ bool) (net.Conn, error) {
 			b.dials.Add(1)
@@ -59,9 +58,8 @@ func testPool(t *testing.T, fn func(t *testing.T, b *poolTest)) {
 func (b *poolTest) listen(t *testing.T) {
 	t.Helper()
 	var err error
-	if b.ln, err = b.b.Listen(t.Context(), "tcp", ":1"); err != nil {
-		t.Fatal(err)
-	}
+	b.ln, err = b.b.Listen(t.Context(), "tcp", ":1")
+	testkit.OK(t, err)
 }
 
 func (b *poolTest) send(t *testing.T, packet string) {

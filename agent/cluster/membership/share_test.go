@@ -29,8 +29,7 @@ func largeBubble(t *testing.T, n int, fn func(t *testing.T, c *cluster)) {
 
 // probeAll waits for two whole rounds of probes, and for the rest of the current one.
 func (c *cluster) probeAll() {
-	time.Sleep(3 * time.Duration(len(c.nodes)) * probeInterval)
-	synctest.Wait()
+	synctest.Sleep(3 * time.Duration(len(c.nodes)) * probeInterval)
 }
 
 func TestDelayedPacketsCauseFewNewConnections(t *testing.T) {

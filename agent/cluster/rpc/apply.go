@@ -290,8 +290,7 @@ func (c *Client) sendBatch(leader peer.ID, batch []*pending) []outcome {
 
 // denied wraps the other agent's rejection of a whole call in consensus.ErrDenied, so that it is not retried.
 func denied(err error) error {
-	var p *api.Problem
-	if errors.As(err, &p) && p.Status < http.StatusInternalServerError {
+	if p, ok := errors.AsType[*api.Problem](err); ok && p.Status < http.StatusInternalServerError {
 		return fmt.Errorf("%w: %w", consensus.ErrDenied, p)
 	}
 	return err

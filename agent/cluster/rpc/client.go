@@ -97,6 +97,16 @@ func (c *Client) Call(ctx context.Context, node peer.ID, method, path string, in
 	return readResponse(resp, node, out)
 }
 
+// ask is like Call, but returns the response.
+func (c *Client) ask[T any, P interface {
+	*T
+	api.Answer
+}](ctx context.Context, node peer.ID, method, path string, in any) (T, error) {
+	var out T
+	err := c.Call(ctx, node, method, path, in, P(&out))
+	return out, err
+}
+
 // RoundTrip sends a request of any size to a node. The caller must close the response's body.
 func (c *Client) RoundTrip(ctx context.Context, node peer.ID, req *upstream.Request) (*upstream.Response, error) {
 	return c.pools.To(node).RoundTrip(ctx, req)

@@ -34,9 +34,7 @@ const CodeRolledBack = "rolled_back"
 
 // Boot queries another node for its record of this node's last start, and for its newest committed entry up to the index committed.
 func (c *Client) Boot(ctx context.Context, node peer.ID, committed uint64) (Boot, error) {
-	var out Boot
-	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/boot?committed="+strconv.FormatUint(committed, 10), nil, &out)
-	return out, err
+	return c.ask[Boot](ctx, node, http.MethodGet, "/v1/internal/boot?committed="+strconv.FormatUint(committed, 10), nil)
 }
 
 // ReportFork tells another node that this one stops, because their committed entries differ.
@@ -131,9 +129,8 @@ type AuditSum struct {
 // SumAudit returns the digest of a node's audit rows between two revisions.
 func (c *Client) SumAudit(ctx context.Context, node peer.ID, from, to uint64) (AuditSum, error) {
 	q := url.Values{"from": {strconv.FormatUint(from, 10)}, "to": {strconv.FormatUint(to, 10)}}
-	var out AuditSum
-	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/audit?"+q.Encode(), nil, &out)
-	if not := (*consensus.NotSentError)(nil); errors.As(err, &not) {
+	out, err := c.ask[AuditSum](ctx, node, http.MethodGet, "/v1/internal/audit?"+q.Encode(), nil)
+	if not, ok := errors.AsType[*consensus.NotSentError](err); ok {
 		err = not.Err // for a read, it does not matter whether the call was sent
 	}
 	return out, err

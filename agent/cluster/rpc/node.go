@@ -175,52 +175,38 @@ type TriedURL struct {
 
 // Local returns a node's local status.
 func (c *Client) Local(ctx context.Context, node peer.ID) (Local, error) {
-	var out Local
-	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/local", nil, &out)
-	return out, err
+	return c.ask[Local](ctx, node, http.MethodGet, "/v1/internal/local", nil)
 }
 
 // Log returns the latest lines of a node's log. query is the query string of GET /v1/nodes/{id}/log.
 func (c *Client) Log(ctx context.Context, node peer.ID, query string) (api.NodeLog, error) {
-	var out api.NodeLog
-	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/log?"+query, nil, &out)
-	return out, err
+	return c.ask[api.NodeLog](ctx, node, http.MethodGet, "/v1/internal/log?"+query, nil)
 }
 
 // Doctor runs the diagnostic checks on a node.
 func (c *Client) Doctor(ctx context.Context, node peer.ID) (api.Doctor, error) {
-	var out api.Doctor
-	err := c.Call(ctx, node, http.MethodPost, "/v1/internal/doctor", nil, &out)
-	return out, err
+	return c.ask[api.Doctor](ctx, node, http.MethodPost, "/v1/internal/doctor", nil)
 }
 
 // Installation has a node check its installed binary.
 func (c *Client) Installation(ctx context.Context, node peer.ID) (api.Installation, error) {
-	var out api.Installation
-	err := c.Call(ctx, node, http.MethodPost, "/v1/internal/installation", nil, &out)
-	return out, err
+	return c.ask[api.Installation](ctx, node, http.MethodPost, "/v1/internal/installation", nil)
 }
 
 // SavedSnapshots lists a node's automatic snapshots.
 func (c *Client) SavedSnapshots(ctx context.Context, node peer.ID) (api.List[api.SavedSnapshot], error) {
-	var out api.List[api.SavedSnapshot]
-	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/snapshots", nil, &out)
-	return out, err
+	return c.ask[api.List[api.SavedSnapshot]](ctx, node, http.MethodGet, "/v1/internal/snapshots", nil)
 }
 
 // TurnedAway lists the users to whom a node's door denied a session.
 func (c *Client) TurnedAway(ctx context.Context, node peer.ID) (api.List[api.TurnedAway], error) {
-	var out api.List[api.TurnedAway]
-	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/turned-away", nil, &out)
-	return out, err
+	return c.ask[api.List[api.TurnedAway]](ctx, node, http.MethodGet, "/v1/internal/turned-away", nil)
 }
 
 // Output reads the output of a task attempt that ran on another node.
 func (c *Client) Output(ctx context.Context, node peer.ID, fence uint64, from int64) (api.OutputPage, error) {
 	q := url.Values{"fence": {strconv.FormatUint(fence, 10)}, "from": {strconv.FormatInt(from, 10)}}
-	var out api.OutputPage
-	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/output?"+q.Encode(), nil, &out)
-	return out, err
+	return c.ask[api.OutputPage](ctx, node, http.MethodGet, "/v1/internal/output?"+q.Encode(), nil)
 }
 
 // FiguresQuery selects statistics. The zero value selects all cluster-wide statistics that the node has.
@@ -251,9 +237,7 @@ func (c *Client) Figures(ctx context.Context, node peer.ID, q FiguresQuery) (api
 	if q.Step > 0 {
 		values.Set("step", q.Step.String())
 	}
-	var out api.Figures
-	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/figures?"+values.Encode(), nil, &out)
-	return out, err
+	return c.ask[api.Figures](ctx, node, http.MethodGet, "/v1/internal/figures?"+values.Encode(), nil)
 }
 
 // Accesses searches a node's access audit log, which records sign-ins, opened documents and denials.
@@ -264,16 +248,13 @@ func (c *Client) Accesses(ctx context.Context, node peer.ID, q audit.Query) (api
 			values.Set(name, at.UTC().Format(time.RFC3339Nano))
 		}
 	}
-	var out api.FoundAccesses
-	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/access?"+values.Encode(), nil, &out)
-	return out, err
+	return c.ask[api.FoundAccesses](ctx, node, http.MethodGet, "/v1/internal/access?"+values.Encode(), nil)
 }
 
 // CloseSession ends a session on a node. It returns false if the node has no such session.
 func (c *Client) CloseSession(ctx context.Context, node peer.ID, id string) (bool, error) {
 	err := c.Call(ctx, node, http.MethodDelete, "/v1/internal/sessions/"+url.PathEscape(id), nil, new(api.Nothing))
-	var p *api.Problem
-	if errors.As(err, &p) && p.Code == api.CodeNotFound {
+	if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeNotFound {
 		return false, nil
 	}
 	return err == nil, err
@@ -299,9 +280,7 @@ func (c *Client) Sessions(ctx context.Context, node peer.ID, of SessionFilter, l
 		values.Set("open_pages", "true")
 	}
 
-	var out api.List[api.Session]
-	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/sessions?"+values.Encode(), nil, &out)
-	return out, err
+	return c.ask[api.List[api.Session]](ctx, node, http.MethodGet, "/v1/internal/sessions?"+values.Encode(), nil)
 }
 
 // SessionFilter selects sessions on a node. Empty fields match all sessions.
@@ -333,7 +312,5 @@ type SessionMoved struct {
 
 // MoveSession asks the node that owns a session to move it.
 func (c *Client) MoveSession(ctx context.Context, node peer.ID, id string, m SessionMove) (SessionMoved, error) {
-	var out SessionMoved
-	err := c.Call(ctx, node, http.MethodPost, "/v1/internal/sessions/"+url.PathEscape(id)+"/move", m, &out)
-	return out, err
+	return c.ask[SessionMoved](ctx, node, http.MethodPost, "/v1/internal/sessions/"+url.PathEscape(id)+"/move", m)
 }

@@ -140,8 +140,7 @@ func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer
 		if errors.Is(err, pki.ErrOtherCluster) && errors.Is(noEarlierAttempt, fs.ErrNotExist) {
 			err = errors.Join(err, dir.Purge())
 		}
-		var refused *pki.JoinError
-		if errors.As(err, &refused) || errors.Is(err, pki.ErrOtherCluster) {
+		if _, ok := errors.AsType[*pki.JoinError](err); ok || errors.Is(err, pki.ErrOtherCluster) {
 			err = config.Permanent(err)
 		}
 		return pki.JoinAnswer{}, err

@@ -76,8 +76,7 @@ func TestDamagedStoresCauseAPermanentError(t *testing.T) {
 	if !errors.Is(err, ErrDamaged) || !errors.Is(err, config.ErrPermanent) || !strings.Contains(err.Error(), path) {
 		t.Fatalf("OpenStores = %v, want a permanent error that names %s", err, path)
 	}
-	if stores, err = OpenStores(t.TempDir(), zerolog.Nop()); err != nil {
-		t.Fatal(err)
-	}
+	stores, err = OpenStores(t.TempDir(), zerolog.Nop())
+	testkit.OK(t, err)
 	testkit.OK(t, stores.Close())
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/clustertest"
 	"github.com/ushercluster/usher/transport/memnet"
@@ -88,21 +89,18 @@ func (f *clusterRun) open(n int) {
 	if f.seed%3 == 0 {
 		f.spared = int(f.seed/3) % n
 	}
-	if _, err := f.apis[0].SetSetting(f.t.Context(), "door.show_node", "true"); err != nil {
-		f.t.Fatal(err)
-	}
+	_, err := f.apis[0].SetSetting(f.t.Context(), "door.show_node", "true")
+	testkit.OK(f.t, err)
 	for _, name := range taskNames() {
 		spec := api.TaskSpec{
 			Document: "sales", Every: api.Duration(taskEvery), Attempts: 3,
 			Timeout: api.Duration(time.Minute), CatchUp: api.Duration(5 * time.Minute),
 		}
-		if _, err := f.apis[0].PutTask(f.t.Context(), name, spec); err != nil {
-			f.t.Fatal(err)
-		}
+		_, err := f.apis[0].PutTask(f.t.Context(), name, spec)
+		testkit.OK(f.t, err)
 	}
-	if _, err := f.apis[0].PutLibrary(f.t.Context(), library, api.LibrarySpec{}); err != nil {
-		f.t.Fatal(err)
-	}
+	_, err = f.apis[0].PutLibrary(f.t.Context(), library, api.LibrarySpec{})
+	testkit.OK(f.t, err)
 	f.Settle()
 	for i := range userCount {
 		f.users = append(f.users, newUser(f, i))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 )
 
@@ -413,18 +414,14 @@ func entries(from, to, term uint64) (out []*raft.Log) {
 func lastOf(t *testing.T, d *memoryDisk) uint64 {
 	t.Helper()
 	last, err := logStore{d}.LastIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return last
 }
 
 func TestPowerCutNeverLeavesAPartialWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDisk(rand.New(rand.NewPCG(1, 1)))
-		if err := (logStore{d}).StoreLogs(entries(1, 10, 1)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, (logStore{d}).StoreLogs(entries(1, 10, 1)))
 		kept, lost := 0, 0
 		for range 20 {
 			one, _ := d.crash(true)
@@ -463,9 +460,7 @@ func TestDiskWithDelayedSyncLosesRecentWritesOnlyInPowerCut(t *testing.T) {
 		d := newDisk(rand.New(rand.NewPCG(1, 1)))
 		d.lazy = true
 		for i := range uint64(2) {
-			if err := (logStore{d}).StoreLogs(entries(1+10*i, 10+10*i, 1)); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, (logStore{d}).StoreLogs(entries(1+10*i, 10+10*i, 1)))
 			time.Sleep(lazyLag * 2 / 3)
 		}
 		kill, _ := d.crash(false)

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -175,15 +176,11 @@ func exampleReference(t *testing.T) *reference {
 	var items []fsm.Item
 	for i := range byte(5) {
 		cmd, err := fsm.Encode(put("s1", "x", 0))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		items = append(items, fsm.Item{ID: cmdID(i + 1), Command: cmd})
 	}
 	entry, err := fsm.EncodeEntry(fsm.Entry{Now: 1, Items: items})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if _, err := tr.oracle.Apply(entry); err != nil { // only to advance the revision
 		t.Fatal(err)
 	}

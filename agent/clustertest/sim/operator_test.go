@@ -68,7 +68,7 @@ func (f *clusterRun) write(rng *rand.Rand, client, at int, key string) {
 
 // failIfInternal reports an internal error as a violation.
 func (f *clusterRun) failIfInternal(o op, err error) {
-	if p := new(api.Problem); errors.As(err, &p) && p.Code == api.CodeInternal {
+	if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeInternal {
 		f.fail("%s: %v", o, err)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
@@ -101,21 +102,16 @@ func (r *raftRun) open(n int) {
 	r.inject = newInjector(r.net, hosts, randomFor(r.seed, "network"))
 	r.net.SetDelay(time.Millisecond)
 	initial, err := r.bootstrap(r.nodes[0])
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	if r.reference, err = newReference(initial, r.fail); err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
+	r.reference, err = newReference(initial, r.fail)
+	testkit.OK(r.t, err)
 	for _, n := range r.nodes {
 		r.up(n)
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
 	defer cancel()
 	for _, n := range r.nodes[1:] {
-		if err := r.vote(ctx, n); err != nil {
-			r.t.Fatal(err)
-		}
+		testkit.OK(r.t, r.vote(ctx, n))
 	}
 	var watch context.Context
 	watch, r.unwatch = context.WithCancel(r.ctx)

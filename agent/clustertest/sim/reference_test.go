@@ -332,8 +332,7 @@ func rowsOf(v fsm.View) (out []row) {
 }
 
 func refusal(err error) (fsm.Code, bool) {
-	var e *fsm.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*fsm.Error](err); ok {
 		return e.Code, true
 	}
 	return "", false

@@ -163,8 +163,7 @@ func (w *fakeCluster) run(d time.Duration) {
 				m.service.Tick(time.Second)
 			}
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 	}
 }
 

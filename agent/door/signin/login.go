@@ -142,8 +142,7 @@ func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
 		slot, l = shared, pending
 	}
 	to, l, err := x.providerAddress(l, back, tries, known)
-	var e *account.Error
-	if errors.As(err, &e) {
+	if _, ok := errors.AsType[*account.Error](err); ok {
 		return x.loginProblem(err)
 	}
 

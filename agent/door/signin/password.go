@@ -285,8 +285,7 @@ func (x *flow) recheckAccount(next func()) *page.Problem {
 		svc.log.Info().Err(err).Str(logUser, k.Pass.Name).Str("provider", s.Name).Msg("the recheck needs the user's password")
 		return problemNeedsPassword
 	}
-	var e *account.Error
-	if errors.As(err, &e) && e.Kind != account.Unreachable { // the directory has responded, and rejects the user
+	if e, ok := errors.AsType[*account.Error](err); ok && e.Kind != account.Unreachable { // the directory has responded, and rejects the user
 		svc.log.Info().Err(err).Str(logUser, k.Pass.Name).Str("provider", s.Name).Msg("user is no longer allowed to sign in")
 		x.revokePass()
 		x.User = k.Pass.Name

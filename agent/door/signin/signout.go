@@ -187,7 +187,7 @@ func (x *flow) serveLogout() {
 	x.svc.logouts.leave(from, x.svc.cfg.Now(), err != nil)
 	if err != nil {
 		x.svc.log.Warn().Err(err).Bytes(logClient, x.Client.Text).Msg("rejected a logout token")
-		if e := (*account.Error)(nil); errors.As(err, &e) && e.Kind == account.Unreachable {
+		if e, ok := errors.AsType[*account.Error](err); ok && e.Kind == account.Unreachable {
 			x.refuse(problemLogoutLater)
 		} else {
 			x.refuse(problemLogout)

@@ -369,8 +369,7 @@ func (w *testServer) deploy(pairs ...string) {
 }
 
 func (w *testServer) wait(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // do returns the status, the Location header and the body.

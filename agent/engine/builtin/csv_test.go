@@ -224,8 +224,7 @@ func FuzzLoad(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		tab, err := Load(context.Background(), bytes.NewReader(b), mib)
 		if err != nil {
-			var ce *CSVError
-			if errors.As(err, &ce) && (ce.Line < 1 || ce.Column < 1 || ce.Reason == "") {
+			if ce, ok := errors.AsType[*CSVError](err); ok && (ce.Line < 1 || ce.Column < 1 || ce.Reason == "") {
 				t.Errorf("Load = %+v, want an error with a position and a reason", ce)
 			}
 			if errors.Is(err, errChanged) {

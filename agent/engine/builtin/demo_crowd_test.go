@@ -195,8 +195,7 @@ func TestUsersArriveKeepClickingAndLeave(t *testing.T) {
 		v.press("users", http.StatusNoContent)
 		v.press("users", http.StatusConflict)
 
-		time.Sleep(31 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(31 * time.Second)
 		v.s.o.Demo = func(context.Context, string) *Demo { return threeNodes("", "node-b") } // The wave keeps its own figures.
 		v.sees("while node-a was slow", `node-b</td><td class="number">9<`, `width="33%"`, "61% (requests)", "4711",
 			`node-c</td><td class="number">27<`, "0 of 36 users moved to another engine. They have left.", "Wait until the slow minute is over")

@@ -196,9 +196,8 @@ func TestDemoDocumentsAreDeterministicAndOverwriteNothing(t *testing.T) {
 	for key, numeric := range map[string]int{"sales": 2, "inventory": 3, "flights": 2, "people": 2} {
 		var b [3][]byte
 		for i, dir := range dirs {
-			if b[i], err = os.ReadFile(filepath.Join(dir, key+suffix)); err != nil {
-				t.Fatal(err)
-			}
+			b[i], err = os.ReadFile(filepath.Join(dir, key+suffix))
+			testkit.OK(t, err)
 		}
 		total += len(b[0])
 		if !bytes.Equal(b[0], b[1]) || bytes.Equal(b[0], b[2]) {

@@ -616,9 +616,8 @@ func TestProgressReportsStepRowsAndPercentage(t *testing.T) {
 	in := "v\n" + strings.Repeat(strings.Repeat("x", 199)+"\n", 1000)
 	p := &progress{step: "waiting", size: int64(len(in))}
 	r := &progressReader{ReadSeeker: strings.NewReader(in), p: p}
-	if _, err := load(t.Context(), r, mib, p); err != nil {
-		t.Fatal(err)
-	}
+	_, err := load(t.Context(), r, mib, p)
+	testkit.OK(t, err)
 	want := []string{
 		"waiting: 0 rows, 0 % of the file",
 		"checking: 0 rows, 32 % of the file", "checking: 512 rows, 65 % of the file",

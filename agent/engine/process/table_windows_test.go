@@ -4,15 +4,15 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestProcessTableReportsNameAndCPUTimeOfCurrentProcess(t *testing.T) {
 	pid := int32(os.Getpid())
 	used := func() float64 {
 		times, err := handle(pid).Times()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return times.User + times.System
 	}
 	before := used()

@@ -100,9 +100,8 @@ func powerCuts(t *testing.T, rng *rand.Rand) {
 					panic(crash{})
 				}
 			}
-			if _, err := b.Put(files); err != nil {
-				t.Fatal(err)
-			}
+			_, err := b.Put(files)
+			testkit.OK(t, err)
 			for _, text := range texts {
 				promised[text] = true
 			}
@@ -191,9 +190,8 @@ func TestWritesToReplacedFileAreSetAside(t *testing.T) {
 	if missing, err := b.Put([]File{b.version("a.csv", "one")}); err != nil || len(missing) != 1 {
 		t.Errorf("Put of the overwritten past version = %v, %v; want it left as missing", missing, err)
 	}
-	if _, err := b.Sweep(func(map[content.ID]bool) {}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := b.Sweep(func(map[content.ID]bool) {})
+	testkit.OK(t, err)
 	b.want("a.csv", "three", "b.csv", "four")
 	var kept []string
 	for _, text := range b.aside() {
@@ -207,13 +205,12 @@ func TestWritesToReplacedFileAreSetAside(t *testing.T) {
 func TestContentCannotBeConfirmedAsStoredWhileSweepRemovesIt(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.receive("one")
-	if _, err := b.Sweep(func(map[content.ID]bool) {
+	_, err := b.Sweep(func(map[content.ID]bool) {
 		if b.sweeping.TryRLock() {
 			t.Error("Keep's lock is free during Sweep, want it held")
 		}
-	}); err != nil {
-		t.Fatal(err)
-	}
+	})
+	testkit.OK(t, err)
 	if err := b.Keep(1, idOf("one")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Keep of swept content = %v, want fs.ErrNotExist", err)
 	}
@@ -373,9 +370,8 @@ func TestPutRecoversFromFailedIndexUpdate(t *testing.T) {
 	}
 	b.cfg.step = func() {}
 	var err error
-	if b.idx, err = openIndex(b.root.Root, indexValid); err != nil {
-		t.Fatal(err)
-	}
+	b.idx, err = openIndex(b.root.Root, indexValid)
+	testkit.OK(t, err)
 	if left, err := b.Put(files); err != nil || len(left) != 0 || len(b.moved) != 0 {
 		t.Errorf("the second Put = %v, %v, with the unrecorded moves %v; want nothing left", left, err, b.moved)
 	}

@@ -70,12 +70,10 @@ func (b *testFolder) receive(text string) {
 	if in == nil {
 		return
 	}
-	if _, err := io.WriteString(in, text[in.Offset():]); err != nil {
-		b.t.Fatal(err)
-	}
-	if _, _, err := in.Finish(); err != nil {
-		b.t.Fatal(err)
-	}
+	_, err = io.WriteString(in, text[in.Offset():])
+	testkit.OK(b.t, err)
+	_, _, err = in.Finish()
+	testkit.OK(b.t, err)
 }
 
 // files takes pairs of path and text, stores the texts in the folder, and returns their versions.
@@ -288,9 +286,8 @@ func TestReceiveResumesAndVerifiesPartialTransfer(t *testing.T) {
 	if in, err = b.Receive(t.Context(), idOf(text), int64(len(text))); err != nil || in.Offset() != 12 {
 		t.Fatalf("Receive resumes at %d, %v; want 12", in.Offset(), err)
 	}
-	if _, err := io.WriteString(in, "something else"); err != nil {
-		t.Fatal(err)
-	}
+	_, err = io.WriteString(in, "something else")
+	testkit.OK(t, err)
 	if _, _, err := in.Finish(); !errors.Is(err, ErrDamaged) || b.Has(idOf(text)) {
 		t.Errorf("Finish with wrong bytes = %v, want ErrDamaged and no stored content", err)
 	}

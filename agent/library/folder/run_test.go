@@ -57,9 +57,8 @@ func TestRunOutputIsAcceptedOrReverted(t *testing.T) {
 		}
 		taken := map[string]File{}
 		for _, path := range paths {
-			if taken[path], err = b.Take(t.Context(), path, func(content.ID) {}); err != nil {
-				t.Fatal(err)
-			}
+			taken[path], err = b.Take(t.Context(), path, func(content.ID) {})
+			testkit.OK(t, err)
 		}
 		testkit.OK(t, b.Note(paths, taken))
 		then := []File{b.version("sales.qvw", "old"), b.version("sub/s.qvd", "")}

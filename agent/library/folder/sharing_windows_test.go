@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/windows"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
@@ -16,9 +17,7 @@ import (
 func (b *testFolder) holdOpen(name string, access, share uint32) *os.File {
 	b.t.Helper()
 	h, err := windows.CreateFile(windows.StringToUTF16Ptr(filepath.Join(b.dir, name)), access, share, nil, windows.OPEN_EXISTING, 0, 0)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	file := os.NewFile(uintptr(h), name)
 	b.t.Cleanup(func() { file.Close() })
 	return file
@@ -86,9 +85,7 @@ func TestReplacedFileIsNeverMissing(t *testing.T) {
 func TestPutReplacesReadOnlyFilesAndLongPaths(t *testing.T) {
 	b, long := open(t, t.TempDir()), strings.Repeat("a long name/", 30)+"a"
 	b.put("a", "one", long, "two")
-	if err := os.Chmod(filepath.Join(b.dir, "a"), 0o400); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Chmod(filepath.Join(b.dir, "a"), 0o400))
 	b.put("a", "three", long, "four")
 	b.want("a", "three", long, "four")
 }
@@ -96,9 +93,7 @@ func TestPutReplacesReadOnlyFilesAndLongPaths(t *testing.T) {
 func descriptor(t *testing.T, text string) *windows.SECURITY_DESCRIPTOR {
 	t.Helper()
 	sd, err := windows.SecurityDescriptorFromString(text)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return sd
 }
 
@@ -127,9 +122,7 @@ func needsRealWindows(t *testing.T, why string) {
 func (b *testFolder) restrict(name, more string) {
 	b.t.Helper()
 	me, err := windows.GetCurrentProcessToken().GetTokenUser()
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	list, _, err := descriptor(b.t, "D:P(A;OICI;FA;;;"+me.User.Sid.String()+")"+more).DACL()
 	if err := errors.Join(err, windows.SetNamedSecurityInfo(filepath.Join(b.dir, name), windows.SE_FILE_OBJECT,
 		windows.DACL_SECURITY_INFORMATION|windows.PROTECTED_DACL_SECURITY_INFORMATION, nil, nil, list, nil)); err != nil {
@@ -140,9 +133,7 @@ func (b *testFolder) restrict(name, more string) {
 func (b *testFolder) access(name string) string {
 	b.t.Helper()
 	sd, err := windows.GetNamedSecurityInfo(filepath.Join(b.dir, name), windows.SE_FILE_OBJECT, windows.DACL_SECURITY_INFORMATION)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	return sd.String()
 }
 
@@ -179,9 +170,7 @@ func TestAgentClosesFileWhenAnotherProgramWritesToIt(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "one")
 	file, err := b.root.Open("a")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer file.Close()
 	defer Yield(file)()
 	b.holdOpen("a", windows.GENERIC_WRITE, 0)

@@ -203,8 +203,7 @@ func (s *scan) visit(ctx context.Context, dir *os.Root, name string) {
 
 // reason returns the text of a system error without its path.
 func reason(err error) string {
-	var at *fs.PathError
-	if errors.As(err, &at) {
+	if at, ok := errors.AsType[*fs.PathError](err); ok {
 		return at.Err.Error()
 	}
 	return err.Error()

@@ -125,8 +125,7 @@ func (t *tree) Rename(from, to string) error {
 
 // withPath replaces the path in a *fs.PathError with name, which is relative to the folder.
 func withPath(name string, err error) error {
-	var at *fs.PathError
-	if errors.As(err, &at) {
+	if at, ok := errors.AsType[*fs.PathError](err); ok {
 		at.Path = name
 	}
 	return err

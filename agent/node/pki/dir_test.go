@@ -298,9 +298,8 @@ func TestDirectoryAndKeysMustBePrivate(t *testing.T) {
 	}
 	t.Run("missing is made", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "a", "b")
-		if _, err := OpenDir(path); err != nil {
-			t.Fatal(err)
-		}
+		_, err := OpenDir(path)
+		testkit.OK(t, err)
 		info, err := os.Stat(path)
 		if err != nil || info.Mode().Perm() != 0o700 {
 			t.Errorf("the new directory has the mode %v (%v), want 0700", info.Mode(), err)
@@ -309,9 +308,8 @@ func TestDirectoryAndKeysMustBePrivate(t *testing.T) {
 	t.Run("empty is taken over", func(t *testing.T) {
 		path := t.TempDir()
 		testkit.OK(t, os.Chmod(path, 0o755))
-		if _, err := OpenDir(path); err != nil {
-			t.Fatal(err)
-		}
+		_, err := OpenDir(path)
+		testkit.OK(t, err)
 		if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o700 {
 			t.Errorf("the directory has the mode %v (%v), want 0700", info.Mode(), err)
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/acl"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
@@ -19,9 +20,7 @@ func TestOpenDirRemovesPublicAccessOnlyFromEmptyDirectory(t *testing.T) {
 		if file != "" {
 			err = errors.Join(err, os.WriteFile(filepath.Join(dir, file), nil, 0o600))
 		}
-		if err = errors.Join(err, acl.Grant(dir, acl.Entry{SID: "S-1-1-0", Mask: acl.Modify})); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(err, acl.Grant(dir, acl.Entry{SID: "S-1-1-0", Mask: acl.Modify})))
 		_, err = OpenDir(dir)
 		if l, _ := acl.Read(dir); (err == nil) != want.opens || (len(l.Public(acl.AnyAccess)) > 0) != want.public {
 			t.Errorf("with the file %q: OpenDir = %v and the access list is %v, want %+v", file, err, l, want)

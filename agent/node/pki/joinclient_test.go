@@ -166,9 +166,8 @@ func TestJoinRetriesTemporaryFailures(t *testing.T) {
 				c := newFakeCluster(t, testCluster, "paris")
 				cfg := l.config(c.token, "alpha")
 				arrange(l, c)
-				if _, _, err := Join(l.ctx, cfg); err != nil {
-					t.Fatal(err)
-				}
+				_, _, err := Join(l.ctx, cfg)
+				testkit.OK(t, err)
 				if len(l.progress) == 0 || !strings.Contains(l.progress[0], "10.0.0.1:14747: ") {
 					t.Errorf("the progress messages are %q, want the first to name the address", l.progress)
 				}
@@ -193,9 +192,8 @@ func TestJoinTriesEveryAddressAndResolvesAgain(t *testing.T) {
 			gamma.SetIP("10.0.0.33")
 			c.serve(l.ctx, gamma, &l.wg)
 		})
-		if _, _, err := Join(l.ctx, cfg); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := Join(l.ctx, cfg)
+		testkit.OK(t, err)
 		all := strings.Join(l.progress, "\n")
 		for _, want := range []string{"nowhere:14747: look up nowhere", "10.0.0.9:14747: ", "10.0.0.3:14747: ", "trying again in"} {
 			if !strings.Contains(all, want) {
@@ -390,9 +388,8 @@ func TestSecretIsNotSentToUnverifiedServers(t *testing.T) {
 				}
 				return time.Now()
 			}
-			if _, _, err := Join(l.ctx, cfg); err != nil {
-				t.Fatal(err)
-			}
+			_, _, err := Join(l.ctx, cfg)
+			testkit.OK(t, err)
 			if len(l.progress) == 0 || !strings.Contains(l.progress[0], "clock shows 1970-01-01T00:00:00Z") {
 				t.Errorf("the progress messages are %q, want the first to mention the clock", l.progress)
 			}

@@ -43,9 +43,8 @@ func TestJoinServerDoesNotRespondToGarbage(t *testing.T) {
 				conn := l.dialServer()
 				defer conn.Close()
 				start := time.Now()
-				if _, err := conn.Write([]byte(garbage)); err != nil {
-					t.Fatal(err)
-				}
+				_, err := conn.Write([]byte(garbage))
+				testkit.OK(t, err)
 				got, _ := io.ReadAll(conn)
 				if len(got) > 0 || c.requests() > 0 {
 					t.Errorf("the server sent %q and called Admit %d times, want neither", got, c.requests())

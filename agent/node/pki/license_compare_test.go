@@ -193,9 +193,8 @@ func (l *joinTest) overhear(h *licensee, port string) string {
 	testkit.OK(l.t, errors.Join(writeFrame(conn, licenseFrame{ours}), readFrame(conn, &theirs)))
 	// Build a forged proof from the answerer's own messages and other public data.
 	talk := transcript{caller: *ours, answerer: *theirs.License}
-	if talk.binding, err = channelBinding(conn); err != nil {
-		l.t.Fatal(err)
-	}
+	talk.binding, err = channelBinding(conn)
+	testkit.OK(l.t, err)
 	var answer json.RawMessage
 	proof := licenseProof{Proof: talk.mac(h.key, callerProves)}
 	testkit.OK(l.t, errors.Join(writeFrame(conn, proof), readFrame(conn, &answer)))

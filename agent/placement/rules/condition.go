@@ -97,8 +97,7 @@ func compile(condition string, key func(string) string) (*vm.Program, error) {
 // evaluation.
 func syntaxError(condition string, err error, before string) *SyntaxError {
 	out := &SyntaxError{Condition: condition, Message: before + firstLine(err.Error())}
-	var at *file.Error
-	if errors.As(err, &at) && at.Line > 0 {
+	if at, ok := errors.AsType[*file.Error](err); ok && at.Line > 0 {
 		out.Line, out.Column, out.Message = at.Line, at.Column+1, before+at.Message
 	}
 	return out

@@ -45,8 +45,7 @@ func TestCheckRejectsInvalidRulesWithPosition(t *testing.T) {
 			if !strings.Contains(strings.ToLower(err.Error()), strings.ToLower(c.want)) {
 				t.Errorf("err = %v, want %q in it", err, c.want)
 			}
-			var at *SyntaxError
-			if errors.As(err, &at) && c.column > 0 && (at.Line != c.line || at.Column != c.column) {
+			if at, ok := errors.AsType[*SyntaxError](err); ok && c.column > 0 && (at.Line != c.line || at.Column != c.column) {
 				t.Errorf("at line %d, column %d, want %d, %d: %v\n%s", at.Line, at.Column, c.line, c.column, err, at.Marked())
 			}
 		})

@@ -112,9 +112,8 @@ func TestNewestOutputSurvivesRandomWritesAndKill(t *testing.T) {
 	}
 	before := int64(len(all))
 	// Simulate a kill after writing the ring but before updating the header.
-	if _, err := tail.file.WriteAt(make([]byte, min(chunkBytes, ringBytes-before%ringBytes)), headBytes+before%ringBytes); err != nil {
-		t.Fatal(err)
-	}
+	_, err := tail.file.WriteAt(make([]byte, min(chunkBytes, ringBytes-before%ringBytes)), headBytes+before%ringBytes)
+	testkit.OK(t, err)
 	if p := read(t, open(t, dir, 0), 1, 0); !bytes.Equal(p.Text, all[before-KeptBytes:]) {
 		t.Error("Read after an interrupted write returned other bytes, want the last KeptBytes before it")
 	}

@@ -154,8 +154,7 @@ func checkError(t *testing.T, err error, want string, permanent bool) {
 		}
 		return
 	}
-	var e *Error
-	if !errors.As(err, &e) || e.Message != want || e.Permanent != permanent {
+	if e, ok := errors.AsType[*Error](err); !ok || e.Message != want || e.Permanent != permanent {
 		t.Errorf("error = %#v, want %q, permanent: %t", err, want, permanent)
 	}
 }

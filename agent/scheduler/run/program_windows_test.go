@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/supervise"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // runBatch writes a batch file below a directory with spaces and parentheses, and runs the command, in which %s is its path.
@@ -17,9 +18,7 @@ func runBatch(t *testing.T, script, command string) (string, error) {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "Program Files (x86)", "job.CMD")
 	all, err := ParsePrograms([]string{"p=" + fmt.Sprintf(command, name)})
-	if err := errors.Join(err, os.Mkdir(filepath.Dir(name), 0o700), os.WriteFile(name, []byte(script+"\r\n"), 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err, os.Mkdir(filepath.Dir(name), 0o700), os.WriteFile(name, []byte(script+"\r\n"), 0o600)))
 	var out bytes.Buffer
 	err = Exec(t.Context(), all[0], map[string]string{"USHER_TASK": "t"}, &out, supervise.Options{})
 	return strings.TrimSpace(out.String()), err
@@ -46,9 +45,7 @@ func TestBatchFilesGetArgumentsAndReportExitCode(t *testing.T) {
 func TestWindowsProgramGetsAccountsEnvironmentOnly(t *testing.T) {
 	t.Setenv("USHER_JOIN_TOKEN", "secret")
 	out, err := runBatch(t, "@set", `"%s"`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for name, want := range map[string]bool{
 		"PROGRAMDATA": true, "APPDATA": true, "USERPROFILE": true, "COMSPEC": true, "PATHEXT": true, "SYSTEMROOT": true, "TEMP": true,
 		"USHER_TASK": true, "USHER_ZONE": true, "TZ": false, "USHER_JOIN_TOKEN": false,

@@ -74,9 +74,7 @@ func TestEndOfRunSparesOtherProcesses(t *testing.T) {
 	var echoed bytes.Buffer
 	other.Stdout = &echoed
 	in, err := other.StdinPipe()
-	if err = errors.Join(err, other.Start()); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err, other.Start()))
 	defer failIfHung(t)()
 	ctx, cancel := context.WithCancelCause(t.Context())
 	first, held := escaping(t, escapes["an orphan"], ":", "echo ready; sleep 1000")
@@ -110,9 +108,7 @@ func TestProgramsEndWithAKilledAgent(t *testing.T) {
 	agent := exec.Command(os.Args[0], "-test.run=^TestProgramsEndWithAKilledAgent$")
 	agent.Env = append(os.Environ(), variable+"="+strings.Join(p.Argv, "\n"))
 	out, err := agent.StdoutPipe()
-	if err = errors.Join(err, agent.Start()); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err, agent.Start()))
 	if line, err := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
 		t.Errorf("the program printed %q, error %v, want ready", line, err)
 	}

@@ -88,9 +88,8 @@ func TestClientThatStopsReadingDelaysNoOther(t *testing.T) {
 		_, _ = io.WriteString(near, http2.ClientPreface)
 		other := http2.NewFramer(near, near)
 		for range 2 { // Read the server's initial frames.
-			if _, err := other.ReadFrame(); err != nil {
-				t.Fatal(err)
-			}
+			_, err := other.ReadFrame()
+			testkit.OK(t, err)
 		}
 		testkit.OK(u.t, other.WriteSettings())
 		if _, err := other.ReadFrame(); err != nil { // After this frame, the client stops reading.

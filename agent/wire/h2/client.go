@@ -108,8 +108,7 @@ func newClient(s *Server, nc net.Conn) *client {
 
 func (c *client) run() {
 	err := c.read()
-	var f *fault
-	if errors.As(err, &f) {
+	if f, ok := errors.AsType[*fault](err); ok {
 		c.s.cfg.Log.Debug().Str("client", c.nc.RemoteAddr().String()).Str("reason", f.reason).Msg("HTTP/2 connection ended")
 		c.sendFatalGoAway(f.code)
 		c.drain()

@@ -413,8 +413,7 @@ func TestGracefulShutdownCompletesRequestsInFlight(t *testing.T) {
 		synctest.Wait()
 		u.server.GoAway()
 		u.head(3, true)
-		time.Sleep(3 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(3 * time.Second)
 		if len(u.goAways) != 2 || u.goAways[0].LastStreamID != 1<<31-1 || u.goAways[1].LastStreamID != 3 {
 			t.Errorf("GOAWAY frames = %+v, want one for all streams and then one up to stream 3", u.goAways)
 		}

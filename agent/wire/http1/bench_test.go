@@ -32,12 +32,10 @@ func BenchmarkReader(b *testing.B) {
 	r := NewReader(&scriptedConn{in: in, step: len(in), loop: true}, NewBuffers(Limits{}))
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := r.ReadRequest(); err != nil {
-			b.Fatal(err)
-		}
-		if _, err := readPieces(r); err != nil {
-			b.Fatal(err)
-		}
+		_, err := r.ReadRequest()
+		testkit.OK(b, err)
+		_, err = readPieces(r)
+		testkit.OK(b, err)
 	}
 }
 
@@ -82,9 +80,8 @@ func BenchmarkRequest(b *testing.B) {
 		for b.Loop() {
 			src.Reset(head)
 			br.Reset(src)
-			if _, err := http.ReadRequest(br); err != nil {
-				b.Fatal(err)
-			}
+			_, err := http.ReadRequest(br)
+			testkit.OK(b, err)
 		}
 	})
 }

@@ -34,9 +34,8 @@ func unixPair(t *testing.T) (here, there net.Conn) {
 
 func send(t *testing.T, to net.Conn, what string) {
 	t.Helper()
-	if _, err := io.WriteString(to, what); err != nil {
-		t.Fatal(err)
-	}
+	_, err := io.WriteString(to, what)
+	testkit.OK(t, err)
 }
 
 // answerOf returns head followed by enough body bytes to make size bytes in total.
@@ -72,9 +71,8 @@ func TestReadAvailableReadsReceivedBytesWithoutBlocking(t *testing.T) {
 	here, there := unixPair(t)
 	r := NewReader(here, NewBuffers(Limits{}))
 	send(t, there, chunked)
-	if _, err := r.ReadResponse([]byte("GET")); err != nil {
-		t.Fatal(err)
-	}
+	_, err := r.ReadResponse([]byte("GET"))
+	testkit.OK(t, err)
 	if got := readThere(t, r); got != want.String() {
 		t.Fatalf("read %d bytes, want exactly the %d that were sent", len(got), want.Len())
 	}
@@ -111,9 +109,8 @@ func TestReadAvailableKeepsCloseOrResetForNextRead(t *testing.T) {
 			send(t, here, "what nobody reads")
 		}
 		there.Close()
-		if _, err := r.ReadResponse([]byte("GET")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := r.ReadResponse([]byte("GET"))
+		testkit.OK(t, err)
 		if body := readThere(t, r); len(body) != smallBuffer-len(c.head) || r.full {
 			t.Errorf("%s: read %d bytes with full = %v, want %d and false", c.name, len(body), r.full, smallBuffer-len(c.head))
 		}
@@ -131,9 +128,8 @@ func TestReadAvailableLosesNothingAfterDeadline(t *testing.T) {
 	here, there := unixPair(t)
 	r := NewReader(here, NewBuffers(Limits{}))
 	send(t, there, answerOf(smallBuffer, untilClose))
-	if _, err := r.ReadResponse([]byte("GET")); err != nil {
-		t.Fatal(err)
-	}
+	_, err := r.ReadResponse([]byte("GET"))
+	testkit.OK(t, err)
 	_ = here.SetReadDeadline(time.Unix(1, 0))
 	readThere(t, r)
 	if _, err := r.ReadBody(); !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -150,9 +146,8 @@ func TestReadAvailableReadsNothingAfterRelease(t *testing.T) {
 	here, there := unixPair(t)
 	r := NewReader(here, NewBuffers(Limits{}))
 	send(t, there, answerOf(smallBuffer, untilClose)+"more")
-	if _, err := r.ReadResponse([]byte("GET")); err != nil {
-		t.Fatal(err)
-	}
+	_, err := r.ReadResponse([]byte("GET"))
+	testkit.OK(t, err)
 	if r.Release(); r.ReadAvailable() {
 		t.Error("ReadAvailable after Release = true, want false")
 	}
@@ -160,9 +155,8 @@ func TestReadAvailableReadsNothingAfterRelease(t *testing.T) {
 
 func TestReadAvailableLosesNoDataOnNonSocketConnection(t *testing.T) {
 	r := NewReader(&scriptedConn{in: answerOf(3*smallBuffer, untilClose), step: 1 << 20}, NewBuffers(Limits{}))
-	if _, err := r.ReadResponse([]byte("GET")); err != nil {
-		t.Fatal(err)
-	}
+	_, err := r.ReadResponse([]byte("GET"))
+	testkit.OK(t, err)
 	body := readThere(t, r)
 	rest, err := readAll(r)
 	if n := len(untilClose) + len(body) + len(rest); n != 3*smallBuffer || err != nil {
@@ -188,9 +182,8 @@ func TestWaitYieldsProcessorLessOftenWhileDataArrivesLate(t *testing.T) {
 		} else {
 			send(t, there, get+"\r\n")
 		}
-		if _, err := r.ReadRequest(); err != nil {
-			t.Fatal(err)
-		}
+		_, err := r.ReadRequest()
+		testkit.OK(t, err)
 		return r.yield
 	}
 	var want rawio.YieldBackoff
@@ -215,9 +208,8 @@ func TestWaitYieldsToWriterBeforeFirstRead(t *testing.T) {
 	for range rounds {
 		r.yield = rawio.YieldBackoff{}
 		go func() { _, _ = io.WriteString(there, get+"\r\n") }()
-		if _, err := r.ReadRequest(); err != nil {
-			t.Fatal(err)
-		}
+		_, err := r.ReadRequest()
+		testkit.OK(t, err)
 		if r.direct.tries == 1 {
 			inTime++
 		}

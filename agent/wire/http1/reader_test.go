@@ -96,9 +96,8 @@ func TestRequestHeadersStayValidWhileBodyIsRead(t *testing.T) {
 			first := post + "X: " + strings.Repeat("x", max(0, size-len(post)-40)) + "\r\n" + kind
 			pool := NewBuffers(Limits{})
 			r := NewReader(&scriptedConn{in: get + "\r\n" + first + get + "\r\n", step: 5000}, pool)
-			if _, err := r.ReadRequest(); err != nil {
-				t.Fatal(err)
-			}
+			_, err := r.ReadRequest()
+			testkit.OK(t, err)
 			q, err := r.ReadRequest()
 			if err != nil {
 				t.Fatalf("head of %d: ReadRequest = %v, want nil", size, err)
@@ -188,9 +187,8 @@ func TestResponseHeadersStayValidWhileBodyIsRead(t *testing.T) {
 	value, data := strings.Repeat("x", 5000), strings.Repeat("0123456789", 5000)
 	in := "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 Fine\r\nX: " + value + "\r\nContent-Length: 50000\r\n\r\n" + data
 	r := NewReader(&scriptedConn{in: in, step: 1 << 20}, NewBuffers(Limits{}))
-	if _, err := r.ReadResponse([]byte("GET")); err != nil {
-		t.Fatal(err)
-	}
+	_, err := r.ReadResponse([]byte("GET"))
+	testkit.OK(t, err)
 	p, err := r.ReadResponse([]byte("GET"))
 	testkit.OK(t, err)
 	body, err := readAll(r)
@@ -202,9 +200,8 @@ func TestResponseHeadersStayValidWhileBodyIsRead(t *testing.T) {
 
 func TestUnreadBodyBlocksTheNextRequest(t *testing.T) {
 	r := NewReader(&scriptedConn{in: post + "Content-Length: 2\r\n\r\nab" + get + "\r\n", step: 1000}, NewBuffers(Limits{}))
-	if _, err := r.ReadRequest(); err != nil {
-		t.Fatal(err)
-	}
+	_, err := r.ReadRequest()
+	testkit.OK(t, err)
 	if _, err := r.ReadRequest(); !errors.Is(err, ErrUnreadBody) {
 		t.Errorf("ReadRequest = %v, want ErrUnreadBody", err)
 	}
@@ -319,9 +316,8 @@ func TestNumberOfLargeBuffersIsLimited(t *testing.T) {
 	begin := func(in string, large bool) *Reader {
 		t.Helper()
 		r := NewReader(&scriptedConn{in: in + "0\r\n\r\n", step: 1000}, pool)
-		if _, err := r.ReadResponse([]byte("GET")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := r.ReadResponse([]byte("GET"))
+		testkit.OK(t, err)
 		if got := len(r.b.buf) > smallBuffer; got != large {
 			t.Errorf("%q has a large buffer: %v, with %d in use; want %v", in, got, pool.spareLarge.Load(), large)
 		}

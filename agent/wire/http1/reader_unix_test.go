@@ -19,12 +19,10 @@ func tcpPair(t *testing.T) (here, there net.Conn) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	testkit.OK(t, err)
 	defer ln.Close()
-	if there, err = net.Dial("tcp", ln.Addr().String()); err != nil {
-		t.Fatal(err)
-	}
-	if here, err = ln.Accept(); err != nil {
-		t.Fatal(err)
-	}
+	there, err = net.Dial("tcp", ln.Addr().String())
+	testkit.OK(t, err)
+	here, err = ln.Accept()
+	testkit.OK(t, err)
 	t.Cleanup(func() { here.Close(); there.Close() })
 	return here, there
 }
@@ -51,9 +49,8 @@ func TestIdleSocketHoldsNoBuffer(t *testing.T) {
 		t.Errorf("Wait = %v, buffer held %v; want a timeout and no buffer", err, r.b != nil)
 	}
 	_ = here.SetReadDeadline(time.Time{})
-	if _, err := io.WriteString(there, get+"\r\n"); err != nil {
-		t.Fatal(err)
-	}
+	_, err := io.WriteString(there, get+"\r\n")
+	testkit.OK(t, err)
 	if err := r.Wait(); err != nil || r.b == nil {
 		t.Fatalf("Wait after a request = %v, want nil and a buffer", err)
 	}
@@ -87,17 +84,14 @@ func TestLargeResponseMakesNextReadUseLargeBuffer(t *testing.T) {
 	answer := func(size int) (first int) {
 		t.Helper()
 		text := fmt.Appendf(nil, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", size)
-		if _, err := there.Write(append(text, make([]byte, size)...)); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := r.ReadResponse([]byte("GET")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := there.Write(append(text, make([]byte, size)...))
+		testkit.OK(t, err)
+		_, err = r.ReadResponse([]byte("GET"))
+		testkit.OK(t, err)
 		first = len(r.Buffered())
 		for !r.BodyDone() {
-			if _, err := r.ReadBody(); err != nil {
-				t.Fatal(err)
-			}
+			_, err := r.ReadBody()
+			testkit.OK(t, err)
 		}
 		return first
 	}

@@ -13,18 +13,16 @@ import (
 
 func TestAppendWritesStartLinesAndHeaders(t *testing.T) {
 	var r Request
-	if _, err := r.Parse([]byte("PATCH http://a/b?c HTTP/1.0\r\nHost: a\r\nX:   y \r\n\r\n"), Limits{}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := r.Parse([]byte("PATCH http://a/b?c HTTP/1.0\r\nHost: a\r\nX:   y \r\n\r\n"), Limits{})
+	testkit.OK(t, err)
 	b := AppendRequestLine([]byte("."), &r)
 	for i := range r.Len() {
 		b = r.AppendTo(b, i)
 	}
-	b, err := AppendField(b, "Empty", "")
+	b, err = AppendField(b, "Empty", "")
 	testkit.OK(t, err)
-	if b, err = AppendField(b, []byte("X-Text"), []byte("a\tb \xff")); err != nil {
-		t.Fatal(err)
-	}
+	b, err = AppendField(b, []byte("X-Text"), []byte("a\tb \xff"))
+	testkit.OK(t, err)
 	b = AppendEnd(AppendLength(b, 1<<40))
 	want := ".PATCH /b?c HTTP/1.1\r\nHost: a\r\nX: y\r\nEmpty: \r\nX-Text: a\tb \xff\r\nContent-Length: 1099511627776\r\n\r\n"
 	if string(b) != want {

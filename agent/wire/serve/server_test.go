@@ -131,8 +131,7 @@ func TestShutdownClosesConnectionWhoseRequestJustEnded(t *testing.T) {
 		testkit.OK(t, err)
 		defer c.Close()
 		_, _ = io.WriteString(c, get)
-		time.Sleep(10 * Tick)
-		synctest.Wait()
+		synctest.Sleep(10 * Tick)
 		if n := s.Open(); n != 0 || retired != 1 {
 			t.Errorf("%d connections are open after %d calls of closeIfIdle, want 0 and 1", n, retired)
 		}

@@ -171,9 +171,8 @@ func TestUnreadStreamDoesNotBlockOtherStreams(t *testing.T) {
 		if n, err := here.Read(make([]byte, 9)); n != 2 || err != nil {
 			t.Errorf("Read on another stream = %d, %v; want 2", n, err)
 		}
-		if _, err := io.ReadFull(slow, make([]byte, creditStep)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := io.ReadFull(slow, make([]byte, creditStep))
+		testkit.OK(t, err)
 		_ = source.SetWriteDeadline(time.Now().Add(time.Second))
 		if n, _ := source.Write(make([]byte, window)); n != creditStep {
 			t.Errorf("Write after %[2]d bytes were read = %[1]d, want as many", n, creditStep)

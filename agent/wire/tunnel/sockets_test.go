@@ -46,12 +46,10 @@ func sockets(tb testing.TB) (dialed, accepted net.Conn) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	testkit.OK(tb, err)
 	defer ln.Close()
-	if dialed, err = net.Dial("tcp", ln.Addr().String()); err != nil {
-		tb.Fatal(err)
-	}
-	if accepted, err = ln.Accept(); err != nil {
-		tb.Fatal(err)
-	}
+	dialed, err = net.Dial("tcp", ln.Addr().String())
+	testkit.OK(tb, err)
+	accepted, err = ln.Accept()
+	testkit.OK(tb, err)
 	tb.Cleanup(func() { dialed.Close(); accepted.Close() })
 	return dialed, accepted
 }
@@ -176,9 +174,8 @@ func (f *socketTunnel) endedByTimeout(step time.Duration, check func()) (passed 
 
 func (f *socketTunnel) send(c net.Conn, b []byte) {
 	f.Helper()
-	if _, err := c.Write(b); err != nil {
-		f.Fatal(err)
-	}
+	_, err := c.Write(b)
+	testkit.OK(f, err)
 }
 
 func (f *socketTunnel) expect(c net.Conn, want []byte) {

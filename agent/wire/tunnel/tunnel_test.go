@@ -62,20 +62,17 @@ func tcpPair(t *testing.T, h *memnet.Host) (dialed, accepted net.Conn) {
 	ln, err := h.Listen(t.Context(), "tcp", ":0")
 	testkit.OK(t, err)
 	defer ln.Close()
-	if dialed, err = h.DialContext(t.Context(), "tcp", ln.Addr().String()); err != nil {
-		t.Fatal(err)
-	}
-	if accepted, err = ln.Accept(); err != nil {
-		t.Fatal(err)
-	}
+	dialed, err = h.DialContext(t.Context(), "tcp", ln.Addr().String())
+	testkit.OK(t, err)
+	accepted, err = ln.Accept()
+	testkit.OK(t, err)
 	return dialed, accepted
 }
 
 func (r *memoryTunnel) send(c net.Conn, b []byte) {
 	r.Helper()
-	if _, err := c.Write(b); err != nil {
-		r.Fatal(err)
-	}
+	_, err := c.Write(b)
+	testkit.OK(r, err)
 }
 
 // expect reads exactly want.
@@ -112,9 +109,8 @@ func (r *memoryTunnel) next(c net.Conn, masked bool) (byte, []byte) {
 	if masked {
 		_, _ = io.ReadFull(c, key)
 	}
-	if _, err := io.ReadFull(c, rest); err != nil {
-		r.Fatal(err)
-	}
+	_, err := io.ReadFull(c, rest)
+	testkit.OK(r, err)
 	for i := range rest {
 		rest[i] ^= key[i%4]
 	}
@@ -401,9 +397,7 @@ func TestClosingGroupAbortsItsTunnels(t *testing.T) {
 func TestDataIsDeliveredAfterHalfClose(t *testing.T) {
 	inMemory(t, Config{}, func(r *memoryTunnel) {
 		r.send(r.browser, clientText)
-		if err := r.browser.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
-			r.Fatal(err)
-		}
+		testkit.OK(r, r.browser.(interface{ CloseWrite() error }).CloseWrite())
 		r.expectEnd(r.engine, clientText)
 		time.Sleep(time.Second)
 		r.send(r.engine, serverText)

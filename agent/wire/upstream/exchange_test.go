@@ -91,9 +91,7 @@ func TestUploadStopsAtHeadersOfErrorResponse(t *testing.T) {
 			body := newStalled("begin")
 			r := &Request{Method: "POST", Target: "/", Body: body, ContentLength: 99, StopBody: body.stop}
 			resp, err := l.pool.RoundTrip(l.Context(), r)
-			if err != nil {
-				l.Fatal(err)
-			}
+			testkit.OK(l, err)
 			select {
 			case <-body.gone:
 			default:
@@ -166,9 +164,7 @@ func TestResponseStreamsWhileRequestIsSent(t *testing.T) {
 	}, func(l *poolWithEngine) {
 		pr, pw := io.Pipe()
 		resp, err := l.pool.RoundTrip(l.Context(), &Request{Method: "POST", Target: "/", Body: pr, ContentLength: -1})
-		if err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, err)
 		defer resp.Body.Close()
 		for _, want := range "echo" {
 			fmt.Fprintf(pw, "%c", want)
@@ -521,9 +517,7 @@ func TestTruncatedBodyIsUnexpectedEOF(t *testing.T) {
 	} {
 		withEngine(t, Config{}, speaking(answer), func(l *poolWithEngine) {
 			resp, err := l.pool.RoundTrip(l.Context(), get())
-			if err != nil {
-				l.Fatal(err)
-			}
+			testkit.OK(l, err)
 			b, err := io.ReadAll(resp.Body)
 			wantIs(l.T, err, io.ErrUnexpectedEOF)
 			if string(b) != "abc" {
@@ -583,9 +577,7 @@ func TestClosingUnreadBodyDropsTheConnection(t *testing.T) {
 		l.drain()
 	}, func(l *poolWithEngine) {
 		resp, err := l.pool.RoundTrip(l.Context(), get())
-		if err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, err)
 		resp.Body.Close()
 		resp.Body.Close()
 		if _, err := resp.Body.Read(make([]byte, 1)); err == nil || err == io.EOF {
@@ -629,9 +621,7 @@ func TestOnlyValidWebSocketUpgradeHandsOverConnection(t *testing.T) {
 					isErr[*BadAnswerError](l.T, err)
 					return
 				}
-				if err != nil {
-					l.Fatal(err)
-				}
+				testkit.OK(l, err)
 				if resp.Status != 101 || string(resp.Buffered) != "early" || resp.Header.Get("Sec-Websocket-Accept") != "x" {
 					t.Errorf("response %d with %q buffered and headers %v, want 101, early and Sec-WebSocket-Accept",
 						resp.Status, resp.Buffered, resp.Header)

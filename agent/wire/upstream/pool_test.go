@@ -32,9 +32,7 @@ func (l *poolWithEngine) hold(n int) {
 	var open []*Response
 	for range n {
 		resp, err := l.pool.RoundTrip(l.Context(), get())
-		if err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, err)
 		open = append(open, resp)
 	}
 	for _, resp := range open {
@@ -144,9 +142,7 @@ func TestCloseLetsRunningRequestsFinish(t *testing.T) {
 		l.drain()
 	}, func(l *poolWithEngine) {
 		resp, err := l.pool.RoundTrip(l.Context(), get())
-		if err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, err)
 		l.pool.Close()
 		if b, err := io.ReadAll(resp.Body); string(b) != "ok" || err != nil {
 			t.Errorf("the body after Close is %q, %v; want ok", b, err)
@@ -169,9 +165,7 @@ func TestClosedPoolClosesReturnedPinnedConnection(t *testing.T) {
 		r := get()
 		r.Header = http.Header{"Authorization": {"NTLM abc"}}
 		resp, err := l.pool.RoundTrip(l.Context(), r)
-		if err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, err)
 		l.pool.Close()
 		_, _ = io.Copy(io.Discard, resp.Body)
 		if len(l.pool.live) != 0 {
@@ -255,9 +249,7 @@ func TestNTLMOrNegotiateChallengePinsConnection(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			withEngine(t, Config{}, answering("HTTP/1.1 "+tc.answer+"Content-Length: 0\r\n\r\n"), func(l *poolWithEngine) {
 				resp, _, err := l.do(get())
-				if err != nil {
-					l.Fatal(err)
-				}
+				testkit.OK(l, err)
 				defer resp.Pinned.Close()
 				if got := resp.Pinned != nil; got != tc.pinned || got == (l.pool.Idle() == 1) {
 					t.Errorf("pinned %v, want %v; %d idle", got, tc.pinned, l.pool.Idle())
@@ -306,9 +298,7 @@ func TestPinnedConnectionServesOneRequestAtATime(t *testing.T) {
 		r := get()
 		r.Header = http.Header{"Authorization": {"NTLM abc"}}
 		resp, err := l.pool.RoundTrip(l.Context(), r)
-		if err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, err)
 		r.Pin = resp.Pinned
 		_, _, err = l.do(r)
 		wantIs(l.T, err, ErrPinBusy)

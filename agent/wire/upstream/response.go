@@ -90,8 +90,7 @@ func readHead(br *bufio.Reader, b []byte, method string) (responseHead, []byte, 
 
 // notHTTP converts an *http1.Error to a *BadAnswerError.
 func notHTTP(err error) error {
-	var e *http1.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*http1.Error](err); ok {
 		return &BadAnswerError{Reason: e.Reason, TooLarge: e.Status == http.StatusRequestHeaderFieldsTooLarge}
 	}
 	return err

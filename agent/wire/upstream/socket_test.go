@@ -25,12 +25,10 @@ func tcp(tb testing.TB) (dialed, accepted net.Conn) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	testkit.OK(tb, err)
 	defer ln.Close()
-	if dialed, err = net.Dial("tcp", ln.Addr().String()); err != nil {
-		tb.Fatal(err)
-	}
-	if accepted, err = ln.Accept(); err != nil {
-		tb.Fatal(err)
-	}
+	dialed, err = net.Dial("tcp", ln.Addr().String())
+	testkit.OK(tb, err)
+	accepted, err = ln.Accept()
+	testkit.OK(tb, err)
 	tb.Cleanup(func() { dialed.Close(); accepted.Close() })
 	return dialed, accepted
 }

@@ -125,8 +125,7 @@ func readAnswer(r *bufio.Reader) (int, error) {
 
 // asAnswer converts a syntax error to errNoAnswer, and leaves connection errors unchanged.
 func asAnswer(err error) error {
-	var wrong wrongError
-	if errors.As(err, &wrong) {
+	if _, ok := errors.AsType[wrongError](err); ok {
 		return errNoAnswer
 	}
 	return err

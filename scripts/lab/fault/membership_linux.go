@@ -44,8 +44,7 @@ func (f *membership) Inject(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		err := f.someOther().Client.RemoveNode(ctx, f.Victim.Name, false)
-		var p *api.Problem
-		if errors.As(err, &p) && p.Status == 404 {
+		if p, ok := errors.AsType[*api.Problem](err); ok && p.Status == 404 {
 			return nil // an earlier attempt succeeded, but its response was lost
 		}
 		return err

@@ -53,9 +53,8 @@ func run(t *testing.T, c *fakeCluster, cfg Config, fault func(*Load, *history.Re
 		more(ctx, t, l, 15)
 	}
 	testkit.OK(t, l.Stop(ctx))
-	if in.Nodes, in.Occurrences, err = l.Final(ctx); err != nil {
-		t.Fatal(err)
-	}
+	in.Nodes, in.Occurrences, err = l.Final(ctx)
+	testkit.OK(t, err)
 	in.Counts, in.Schedules = l.Counts(), l.Schedules()
 	testkit.OK(t, rec.Close())
 	ops, _, err := history.ReadFile(path)

@@ -71,8 +71,7 @@ func (s *rehearsal) sameNode(ctx context.Context, at *world.Node, before api.Nod
 			before.Name, before.Weight, before.Tags, before.PublicName, after.Weight, after.Tags, after.PublicName)
 	}
 	_, err = at.Client.Node(ctx, string(before.ID))
-	var p *api.Problem
-	if !errors.As(err, &p) || p.Status != http.StatusNotFound && p.Status != http.StatusGone {
+	if p, ok := errors.AsType[*api.Problem](err); !ok || p.Status != http.StatusNotFound && p.Status != http.StatusGone {
 		return fmt.Errorf("the old identity of %s is not removed: %w", before.Name, err)
 	}
 	nodes, err := at.Client.Nodes(ctx)

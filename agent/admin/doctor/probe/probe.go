@@ -250,7 +250,7 @@ func (m *Machine) Certificates(ctx context.Context, files []doctor.Certificate) 
 		read := make([]doctor.Certificate, len(files))
 		for i, c := range files {
 			c.Ends, c.Err = leafExpiry(c.Path, c.Key)
-			if p := (*fs.PathError)(nil); errors.As(c.Err, &p) {
+			if p, ok := errors.AsType[*fs.PathError](c.Err); ok {
 				c.Err = p.Err // the report line already includes the path
 			}
 			read[i] = c

@@ -142,8 +142,7 @@ func Unit(ctx context.Context) *doctor.Unit {
 	cmd.WaitDelay = time.Second
 	text, err := cmd.Output()
 	if err != nil {
-		var exit *exec.ExitError
-		if errors.As(err, &exit) && len(exit.Stderr) > 0 {
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && len(exit.Stderr) > 0 {
 			err = errors.New(strings.TrimSpace(string(exit.Stderr)))
 		}
 		return &doctor.Unit{Err: fmt.Errorf("systemctl show usher: %w", err)}

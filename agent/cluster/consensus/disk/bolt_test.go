@@ -85,8 +85,7 @@ func opensTheSame(t *testing.T, dir, what string) bool {
 	t.Helper()
 	s, err := open(dir, zerolog.Nop(), smallSegment)
 	if err != nil {
-		var d *DamageError
-		if !errors.As(err, &d) || !strings.HasPrefix(d.Path, dir) {
+		if d, ok := errors.AsType[*DamageError](err); !ok || !strings.HasPrefix(d.Path, dir) {
 			t.Fatalf("%s: open = %v, want a *DamageError", what, err)
 		}
 		return false
@@ -123,8 +122,7 @@ func TestDirectoryInPlaceOfDatabaseIsRejected(t *testing.T) {
 // TestPanicWhileOpeningBecomesDamageError tests the fallback for corruption that the validation misses.
 func TestPanicWhileOpeningBecomesDamageError(t *testing.T) {
 	err := panicsAsErrors("file", func() error { panic("assertion failed") })
-	var d *DamageError
-	if !errors.As(err, &d) || d.Path != "file" {
+	if d, ok := errors.AsType[*DamageError](err); !ok || d.Path != "file" {
 		t.Fatalf("panicsAsErrors after a panic = %v, want a DamageError for the file", err)
 	}
 	if err := panicsAsErrors("file", func() error { return fs.ErrExist }); !errors.Is(err, fs.ErrExist) {

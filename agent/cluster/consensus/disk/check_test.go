@@ -211,8 +211,7 @@ func TestOpenRejectsDamagedFilesWithoutChangingThem(t *testing.T) {
 				s.Close()
 				t.Fatal("open succeeded, want a DamageError")
 			}
-			var d *DamageError
-			if !errors.As(err, &d) || !strings.Contains(err.Error(), c.says) {
+			if _, ok := errors.AsType[*DamageError](err); !ok || !strings.Contains(err.Error(), c.says) {
 				t.Fatalf("open = %v, want a *DamageError that says %q", err, c.says)
 			}
 			if after := state(t, dir); fmt.Sprint(after) != fmt.Sprint(before) {

@@ -61,9 +61,8 @@ func TestLogWorksWithoutDirectorySync(t *testing.T) {
 		testkit.OK(t, s.Logs.StoreLogs(entries(i, perBatch, 1)))
 	}
 	first := filepath.Join(files, segment.FileName(types.SegmentInfo{BaseIndex: 1, ID: 0}))
-	if _, err := os.Stat(first); err != nil {
-		t.Fatal(err)
-	}
+	_, err := os.Stat(first)
+	testkit.OK(t, err)
 	testkit.OK(t, s.Logs.DeleteRange(1, lastEntry/2))
 	if first, err := s.Logs.FirstIndex(); err != nil || first != lastEntry/2+1 {
 		t.Errorf("FirstIndex() = %d, %v, want the entry after the deleted ones", first, err)

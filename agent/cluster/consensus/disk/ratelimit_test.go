@@ -195,9 +195,8 @@ func TestSnapshotOvertakenByNewerOneIsDiscarded(t *testing.T) {
 		t.Helper()
 		sink, err := s.Create(1, index, 1, raft.Configuration{}, 1, mem)
 		testkit.OK(t, err)
-		if _, err := io.WriteString(sink, "state"); err != nil {
-			t.Fatal(err)
-		}
+		_, err = io.WriteString(sink, "state")
+		testkit.OK(t, err)
 		return sink
 	}
 	own, installed := create(10), create(20)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -212,8 +213,7 @@ func TestRestartIsNoticedAtOnce(t *testing.T) {
 				s.cfg.Boot = 2
 				s.listen()
 				s.start()
-				time.Sleep(redialFirst)
-				synctest.Wait()
+				synctest.Sleep(redialFirst)
 				other.alive(string(s.id[:1]))
 				if got, _ := other.hub.Latest(s.id); got.Boot != 2 {
 					l.Errorf("Latest().Boot = %d, want 2", got.Boot)
@@ -316,9 +316,7 @@ func TestBurstThatFitsSendQueueIsDelivered(t *testing.T) {
 		a, b := l.servers[0], l.servers[1]
 		l.startAll()
 		for i := range outboxLength {
-			if err := a.hub.Stand(b.id, 1, uint64(i)); err != nil {
-				l.Fatal(err)
-			}
+			testkit.OK(l, a.hub.Stand(b.id, 1, uint64(i)))
 		}
 		synctest.Wait()
 		b.mu.Lock()

@@ -169,8 +169,7 @@ func TestSlowCloseDoesNotBlockOtherConnections(t *testing.T) {
 			l.Error(err)
 		}
 		l.took(began, 0)
-		time.Sleep(second)
-		synctest.Wait()
+		synctest.Sleep(second)
 		a.alive("c")
 		b.alive("c")
 	})
@@ -249,9 +248,7 @@ func TestMetricsCountConnectionsAndFrames(t *testing.T) {
 		check := func() {
 			l.Helper()
 			families, err := reg.Gather()
-			if err != nil {
-				l.Fatal(err)
-			}
+			testkit.OK(l, err)
 			for _, f := range families {
 				m := f.GetMetric()[0]
 				if got := m.GetGauge().GetValue() + m.GetCounter().GetValue(); got != want[f.GetName()] {
@@ -312,9 +309,8 @@ func TestFramesAndQueriesAllocateLittle(t *testing.T) {
 		}
 	}()
 	measure("a query", 6, func() {
-		if _, err := h.Ask(ctx, l.peer); err != nil {
-			t.Fatal(err)
-		}
+		_, err := h.Ask(ctx, l.peer)
+		testkit.OK(t, err)
 	})
 	voters := ids("ab")
 	measure("a round", 9, func() {

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -66,9 +67,7 @@ func TestPeerIsNotUpBeforeItsFirstFrame(t *testing.T) {
 		up, cancel := a.hub.AwaitUp(b.id)
 		defer cancel()
 		c, err := b.ln.Accept()
-		if err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, err)
 		time.Sleep(silentFor - time.Millisecond)
 		a.alive("")
 		select {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -134,9 +135,7 @@ func (l *testNetwork) startAll() {
 func (s *server) listen() {
 	s.network.Helper()
 	ln, err := s.host.Listen(s.network.Context(), "tcp", addr)
-	if err != nil {
-		s.network.Fatal(err)
-	}
+	testkit.OK(s.network, err)
 	s.ln = ln
 }
 
@@ -254,9 +253,7 @@ type wire struct {
 func (s *server) accept() wire {
 	s.network.Helper()
 	c, err := s.ln.Accept()
-	if err != nil {
-		s.network.Fatal(err)
-	}
+	testkit.OK(s.network, err)
 	w := wire{s.network.T, c}
 	w.send(frame{kind: kindBeat})
 	synctest.Wait()
@@ -267,9 +264,7 @@ func (s *server) accept() wire {
 func (s *server) call(to *server) wire {
 	s.network.Helper()
 	c, err := s.dial(s.network.Context(), to.id)
-	if err != nil {
-		s.network.Fatal(err)
-	}
+	testkit.OK(s.network, err)
 	synctest.Wait()
 	return wire{s.network.T, c}
 }
@@ -295,9 +290,7 @@ func (w wire) next(kinds ...kind) frame {
 		if _, err := io.ReadFull(w, b[:]); err != nil {
 			w.Fatalf("read = %v, want a frame of kind %v", err, kinds)
 		}
-		if err := f.parse(b[:]); err != nil {
-			w.Fatal(err)
-		}
+		testkit.OK(w, f.parse(b[:]))
 		if slices.Contains(kinds, f.kind) {
 			return f
 		}
@@ -307,9 +300,7 @@ func (w wire) next(kinds ...kind) frame {
 // none reads the frames that have arrived, and fails if one has kind k.
 func (w wire) none(k kind) {
 	w.Helper()
-	if err := w.SetReadDeadline(time.Now().Add(time.Nanosecond)); err != nil {
-		w.Fatal(err)
-	}
+	testkit.OK(w, w.SetReadDeadline(time.Now().Add(time.Nanosecond)))
 	defer func() {
 		if err := w.SetReadDeadline(time.Time{}); err != nil {
 			w.Error(err)

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -87,9 +88,7 @@ func TestConnectionsFromNonPeersAreClosed(t *testing.T) {
 			"a node that is not a peer": l.servers[2].host,
 		} {
 			c, err := host.DialContext(l.Context(), "tcp", "a"+addr)
-			if err != nil {
-				l.Fatal(err)
-			}
+			testkit.OK(l, err)
 			began := time.Now()
 			if got, err := io.ReadAll(c); len(got) != 0 || err != nil {
 				l.Errorf("%s: read %d bytes, %v, want the connection closed without data", name, len(got), err)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestReadIndexReturnsLeadersRevisionOrRefusal(t *testing.T) {
@@ -175,9 +177,7 @@ func TestAskReturnsPeersCurrentState(t *testing.T) {
 		b.facts.Store(&want) // no beat reports this state, so only the response to Ask can deliver it
 		began := time.Now()
 		got, err := a.hub.Ask(l.soon(time.Second), b.id)
-		if err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, err)
 		l.took(began, 2*way)
 		if diff := cmp.Diff(want, got); diff != "" {
 			l.Errorf("Ask(b) (-want +got):\n%s", diff)

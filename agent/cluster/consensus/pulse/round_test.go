@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -156,9 +157,7 @@ func TestConfirmLeadershipIgnoresResponsesToEarlierRounds(t *testing.T) {
 			l.Fatalf("ConfirmLeadership = %v after stale responses, want it still waiting", err)
 		}
 		b.send(answer(q))
-		if err := result(); err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, result())
 		closeAll(others)
 	})
 }
@@ -175,9 +174,7 @@ func TestConfirmLeadershipCountsEachVoterOnce(t *testing.T) {
 			l.Fatalf("ConfirmLeadership = %v after repeated responses of one voter, want it still waiting", err)
 		}
 		others[1].send(answer(q))
-		if err := result(); err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, result())
 		closeAll(others)
 	})
 }
@@ -202,9 +199,7 @@ func TestConfirmLeadershipCountsOnlyQueriedVoters(t *testing.T) {
 			l.Fatalf("ConfirmLeadership = %v after a response of a voter that was not queried, want it still waiting", err)
 		}
 		others[0].send(answer(q))
-		if err := result(); err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, result())
 		closeAll(others)
 	})
 }
@@ -223,17 +218,13 @@ func TestConfirmLeadershipQueriesOnlyAsManyVotersAsNeeded(t *testing.T) {
 			l.Fatal("the query to c has another nonce, want that of the query to b")
 		}
 		c.send(answer(q))
-		if err := result(); err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, result())
 		result = a.round("abc") // this round queries only c, which responded first in the last one
 		q = c.next(kindAsk)
 		b.none(kindAsk)
 		c.Close() // losing c must make the round query b
 		b.send(answer(b.next(kindAsk)))
-		if err := result(); err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, result())
 		closeAll(others[:1])
 	})
 }
@@ -252,9 +243,7 @@ func TestConfirmLeadershipIgnoresOtherFrameKinds(t *testing.T) {
 			}
 		}
 		others[0].send(answer(q))
-		if err := result(); err != nil {
-			l.Fatal(err)
-		}
+		testkit.OK(l, result())
 		closeAll(others)
 	})
 }

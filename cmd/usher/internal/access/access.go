@@ -28,7 +28,7 @@ func whoamiCommand(p *command.Program) *cli.Command {
 }
 
 func whoami(c *command.Call) error {
-	w, err := command.Invoke(c, c.API.Whoami)
+	w, err := c.Invoke(c.API.Whoami)
 	if err != nil {
 		return err
 	}

@@ -125,7 +125,7 @@ func grantAdd(c *command.Call) error {
 		names = peer.NamesAfter(spec.Document+spec.Path, cmp.Or(spec.Application, fsm.DefaultApplication))
 	}
 	for _, name := range names {
-		g, err := command.Request(c, func(ctx context.Context) (api.Grant, error) {
+		g, err := c.Request(func(ctx context.Context) (api.Grant, error) {
 			return c.API.PutGrant(ctx, name, spec, api.IfAbsent())
 		})
 		switch {
@@ -144,7 +144,7 @@ func equalGrant(c *command.Call, spec api.GrantSpec) (name string, exists bool) 
 		spec.Reach = cmp.Or(spec.Reach, fsm.ReachPath)
 	}
 
-	all, _ := command.ListAll(c, c.API.Grants)
+	all, _ := c.ListAll(c.API.Grants)
 	for _, g := range all.Items {
 		samePlace := g.Application == spec.Application && g.Document == spec.Document && g.Path == spec.Path
 		if samePlace && g.Reach == spec.Reach && maps.Equal(grantees(g.To), grantees(spec.To)) {
@@ -175,7 +175,7 @@ func grantStored(c *command.Call, g api.Grant) error {
 }
 
 func grantList(c *command.Call) error {
-	return command.PrintList(c, command.WithSearch(c, c.API.Grants), []string{"GRANT", "APPLICATION", "DOCUMENT OR PATH", "TO"},
+	return c.PrintList(c.WithSearch(c.API.Grants), []string{"GRANT", "APPLICATION", "DOCUMENT OR PATH", "TO"},
 		func(g api.Grant) []string {
 			what := cmp.Or(g.Document, g.Path)
 			if grant.OpensOtherPaths(g.GrantSpec) {
@@ -222,7 +222,7 @@ func grantPrint(c *command.Call, g api.Grant) error {
 }
 
 func grantRemove(c *command.Call) error {
-	g, err := command.InvokeWith(c, c.API.Grant, c.Arg(0), api.WithEndings())
+	g, err := c.InvokeWith(c.API.Grant, c.Arg(0), api.WithEndings())
 	if err != nil {
 		return err
 	}

@@ -132,7 +132,7 @@ func finishLogin(c *command.Call, address, token string, root *x509.Certificate)
 		return err
 	}
 	defer client.Close()
-	who, err := command.Request(c, func(ctx context.Context) (api.Whoami, error) { return client.Whoami(ctx) })
+	who, err := c.Request(func(ctx context.Context) (api.Whoami, error) { return client.Whoami(ctx) })
 	if err != nil {
 		return err
 	}

@@ -207,7 +207,7 @@ func providerSet(c *command.Call) error {
 }
 
 func providerList(c *command.Call) error {
-	return command.PrintList(c, c.API.Providers, []string{"PROVIDER", "ISSUER", "ALLOWS", "IN USE"}, func(p api.Provider) []string {
+	return c.PrintList(c.API.Providers, []string{"PROVIDER", "ISSUER", "ALLOWS", "IN USE"}, func(p api.Provider) []string {
 		allows, inUse := strings.Join(p.Allow, ", "), output.YesNo(p.InUse)
 		switch users := excerpt.List(p.LocalUsers, 5, ", "); {
 		case users != "" && p.Kind == ldapKind:
@@ -297,7 +297,7 @@ func providerRemove(c *command.Call) error {
 }
 
 func providerMetadata(c *command.Call) error {
-	m, err := command.InvokeWith(c, c.API.ProviderMetadata, c.Arg(0))
+	m, err := c.InvokeWith(c.API.ProviderMetadata, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -322,7 +322,7 @@ func providerTest(c *command.Call) error {
 			return c.API.TestProviderWith(ctx, c.Arg(0), api.ProviderTestUser{User: user, Password: password})
 		}
 	}
-	t, err := command.Request(c, test)
+	t, err := c.Request(test)
 	if err != nil {
 		return err
 	}

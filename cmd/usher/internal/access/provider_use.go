@@ -28,7 +28,7 @@ func providerUseCommand(p *command.Program) *cli.Command {
 
 // addLocalProvider creates the provider named local, unless it exists. The provider is removed again if it cannot be used.
 func addLocalProvider(c *command.Call) error {
-	_, err := command.InvokeWith(c, c.API.Provider, localKind)
+	_, err := c.InvokeWith(c.API.Provider, localKind)
 	if !command.IsCode(err, api.CodeNotFound) {
 		return err
 	}
@@ -51,7 +51,7 @@ func providerUse(c *command.Call) error {
 			return err
 		}
 	}
-	u, err := command.Request(c, func(ctx context.Context) (api.ProviderInUse, error) {
+	u, err := c.Request(func(ctx context.Context) (api.ProviderInUse, error) {
 		return c.API.UseProvider(ctx, c.Arg(0), api.ProviderUse{URL: c.CLI.String("url")})
 	})
 	if err != nil {

@@ -123,7 +123,7 @@ func tokenCreate(c *command.Call) error {
 	if err := limitToApps(c, &spec); err != nil {
 		return err
 	}
-	t, err := command.InvokeWith(c, c.API.CreateToken, spec)
+	t, err := c.InvokeWith(c.API.CreateToken, spec)
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func tokenRotate(c *command.Call) error {
 	if c.CLI.IsSet("overlap") {
 		spec.Overlap = api.Duration(c.CLI.Duration("overlap"))
 	}
-	t, err := command.Request(c, func(ctx context.Context) (api.NewToken, error) { return c.API.RotateToken(ctx, c.Arg(0), spec) })
+	t, err := c.Request(func(ctx context.Context) (api.NewToken, error) { return c.API.RotateToken(ctx, c.Arg(0), spec) })
 	if err != nil {
 		return command.WithNextStep(suggestTokenID(err), api.Code(fsm.CodeState), "create a new token with usher token create")
 	}
@@ -177,7 +177,7 @@ func suggestTokenID(err error) error {
 
 // printToken shows a new token's secret, which is not shown again.
 func printToken(c *command.Call, t api.NewToken, more string) error {
-	return command.EmitToken(c, t, t.ID, c.API.RevokeToken, func(o *output.Printer) {
+	return c.EmitToken(t, t.ID, c.API.RevokeToken, func(o *output.Printer) {
 		o.Line("%s", t.Secret)
 		if c.CLI.Bool("quiet") {
 			return
@@ -218,7 +218,7 @@ func expiryOf(c *command.Call, t api.Token) string {
 }
 
 func tokenList(c *command.Call) error {
-	l, err := command.ListAll(c, c.API.Tokens)
+	l, err := c.ListAll(c.API.Tokens)
 	if err != nil {
 		return err
 	}
@@ -246,7 +246,7 @@ func warnOfExpiry(c *command.Call, o *output.Printer, t api.Token) {
 }
 
 func tokenShow(c *command.Call) error {
-	t, err := command.InvokeWith(c, c.API.Token, c.Arg(0))
+	t, err := c.InvokeWith(c.API.Token, c.Arg(0))
 	if err != nil {
 		return suggestTokenID(err)
 	}
@@ -267,7 +267,7 @@ func tokenShow(c *command.Call) error {
 }
 
 func tokenSignOut(c *command.Call) error {
-	t, err := command.InvokeWith(c, c.API.SignOutToken, c.Arg(0))
+	t, err := c.InvokeWith(c.API.SignOutToken, c.Arg(0))
 	if err != nil {
 		return suggestTokenID(err)
 	}
@@ -277,7 +277,7 @@ func tokenSignOut(c *command.Call) error {
 }
 
 func tokenRevoke(c *command.Call) error {
-	t, err := command.InvokeWith(c, c.API.RevokeToken, c.Arg(0))
+	t, err := c.InvokeWith(c.API.RevokeToken, c.Arg(0))
 	if err != nil {
 		return suggestTokenID(err)
 	}

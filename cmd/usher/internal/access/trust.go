@@ -25,7 +25,7 @@ func establishTrust(c *command.Call, address string) (root *x509.Certificate, of
 			return api.SignInOffer{}, command.Usage("usher login HOST", "%w", err)
 		}
 		defer client.Close()
-		return command.Invoke(c, client.SignInOffer)
+		return c.Invoke(client.SignInOffer)
 	}
 	if b, err := hex.DecodeString(givenFingerprint(c)); c.CLI.IsSet("fingerprint") && (err != nil || len(b) != sha256.Size) {
 		return nil, offer, command.Usage(askFingerprint, "--fingerprint must be a SHA-256 fingerprint, which has 64 hexadecimal digits")

@@ -141,7 +141,7 @@ func userAdd(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	u, err := command.Request(c, func(ctx context.Context) (api.User, error) {
+	u, err := c.Request(func(ctx context.Context) (api.User, error) {
 		return c.API.PutUser(ctx, c.Arg(0), api.UserChange{Groups: userGroups(c), Password: password, Role: role}, api.IfAbsent())
 	})
 	if command.IsCode(err, api.CodePrecondition) {
@@ -215,7 +215,7 @@ func userChange(c *command.Call, change func(*api.UserChange) error) error {
 	if err := change(&to); err != nil {
 		return err
 	}
-	u, err = command.Request(c, func(ctx context.Context) (api.User, error) {
+	u, err = c.Request(func(ctx context.Context) (api.User, error) {
 		return c.API.PutUser(ctx, u.Name, to, api.IfMatch(u.Etag))
 	})
 	if err != nil {
@@ -225,7 +225,7 @@ func userChange(c *command.Call, change func(*api.UserChange) error) error {
 }
 
 func localUser(c *command.Call) (api.User, error) {
-	return command.InvokeWith(c, c.API.User, c.Arg(0))
+	return c.InvokeWith(c.API.User, c.Arg(0))
 }
 
 func userPrint(c *command.Call, u api.User) error {
@@ -244,7 +244,7 @@ func userState(isDisabled bool) string {
 }
 
 func userList(c *command.Call) error {
-	return command.PrintList(c, c.API.Users, []string{"USER", "GROUPS", "ROLE", "STATE", "CHANGED"}, func(u api.User) []string {
+	return c.PrintList(c.API.Users, []string{"USER", "GROUPS", "ROLE", "STATE", "CHANGED"}, func(u api.User) []string {
 		state := userState(u.Disabled)
 		if !u.Disabled && !u.LockedUntil.IsZero() {
 			state = "locked, ends " + c.RelativeTime(u.LockedUntil)
@@ -275,7 +275,7 @@ func userRemove(c *command.Call) error {
 
 func userSignOut(c *command.Call) error {
 	// The sign-out must not depend on the list, which only serves to report what ends.
-	open, listErr := command.ListAll(c, command.WithFilter(c.API.Sessions, api.SessionFilter{User: c.Arg(0)}))
+	open, listErr := c.ListAll(command.WithFilter(c.API.Sessions, api.SessionFilter{User: c.Arg(0)}))
 	c.AnnounceEndingOf(open.Items, false)
 	if err := c.Confirm("sign out user %s (their unsaved work will be lost)", c.Arg(0)); err != nil {
 		return err
@@ -340,11 +340,11 @@ func userTokenCreate(c *command.Call) error {
 	spec := api.UserTokenSpec{
 		User: c.Arg(0), Groups: userGroups(c), Application: c.CLI.String("application"), Note: c.CLI.String("note"), TTL: api.Duration(ttl),
 	}
-	t, err := command.InvokeWith(c, c.API.CreateUserToken, spec)
+	t, err := c.InvokeWith(c.API.CreateUserToken, spec)
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher application list shows the names")
 	}
-	return command.EmitToken(c, t, t.ID, c.API.RevokeUserToken, func(o *output.Printer) {
+	return c.EmitToken(t, t.ID, c.API.RevokeUserToken, func(o *output.Printer) {
 		o.Line("%s", t.Secret)
 		if !c.CLI.Bool("quiet") {
 			o.Line("\nToken %s acts as %s in the application %s, and expires %s. It will not be shown again. Send it as "+
@@ -354,20 +354,20 @@ func userTokenCreate(c *command.Call) error {
 }
 
 func userTokenList(c *command.Call) error {
-	return command.PrintList(c, c.API.UserTokens, []string{"ID", "USER", "GROUPS", "APPLICATION", "STATE", "EXPIRES", "NOTE"},
+	return c.PrintList(c.API.UserTokens, []string{"ID", "USER", "GROUPS", "APPLICATION", "STATE", "EXPIRES", "NOTE"},
 		func(t api.UserToken) []string {
 			return []string{t.ID, t.User, strings.Join(t.Groups, ", "), t.Application, t.State, c.RelativeTime(t.Expires), t.Note}
 		})
 }
 
 func userTokenRevoke(c *command.Call) error {
-	all, _ := command.ListAll(c, c.API.UserTokens) // An error only costs the warning.
+	all, _ := c.ListAll(c.API.UserTokens) // An error only costs the warning.
 	for _, t := range all.Items {
 		if t.ID == c.Arg(0) && t.State == api.TokenValid { // The user's other sessions stay.
 			c.AnnounceEnding(api.SessionFilter{User: t.User, Application: t.Application}, true)
 		}
 	}
-	t, err := command.InvokeWith(c, c.API.RevokeUserToken, c.Arg(0))
+	t, err := c.InvokeWith(c.API.RevokeUserToken, c.Arg(0))
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher user-token list shows the IDs")
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 func userShow(c *command.Call) error {
-	u, err := command.Request(c, func(ctx context.Context) (api.UserAccess, error) {
+	u, err := c.Request(func(ctx context.Context) (api.UserAccess, error) {
 		return c.API.UserAccess(ctx, c.Arg(0), api.InGroups(userGroups(c)...))
 	})
 	if err != nil {

@@ -274,7 +274,7 @@ func applicationList(c *command.Call) error {
 	if !statuses[fsm.DefaultApplication].Unused {
 		fallback = append(fallback, row(api.Application{Name: fsm.DefaultApplication}, "all others", "all others"))
 	}
-	return command.PrintList(c, c.API.Applications, []string{"APPLICATION", "HOSTS", "ENGINES", "STATE", "ACCESS"},
+	return c.PrintList(c.API.Applications, []string{"APPLICATION", "HOSTS", "ENGINES", "STATE", "ACCESS"},
 		func(a api.Application) []string {
 			return row(a, strings.Join(a.Hosts, ", "), strings.Join(a.Engines, ", "))
 		}, fallback...)
@@ -285,7 +285,7 @@ func applicationList(c *command.Call) error {
 func applicationStatuses(c *command.Call) map[string]api.ApplicationStatus {
 	out := map[string]api.ApplicationStatus{}
 	if c.CLI.String("output") != command.FormatJSON {
-		l, _ := command.Invoke(c, c.API.ApplicationAccess)
+		l, _ := c.Invoke(c.API.ApplicationAccess)
 		for _, s := range l.Items {
 			out[s.Name] = s
 		}
@@ -318,7 +318,7 @@ func applicationShow(c *command.Call) error {
 
 // applicationUser prints the name that the application's engines would receive for a user.
 func applicationUser(c *command.Call) error {
-	u, err := command.Request(c, func(ctx context.Context) (api.AssertedUser, error) {
+	u, err := c.Request(func(ctx context.Context) (api.AssertedUser, error) {
 		return c.API.AssertedUser(ctx, c.Arg(0), c.CLI.String("user"))
 	})
 	if err != nil {
@@ -420,7 +420,7 @@ func applicationRemove(c *command.Call) error {
 		return err
 	}
 	// An error is ignored: the removal has already succeeded, and usher status shows the warning too.
-	warnings, _ := command.ListAll(c, c.API.Warnings)
+	warnings, _ := c.ListAll(c.API.Warnings)
 	for _, w := range warnings.Items {
 		if w.Code == api.WarnEnginesClosed {
 			fmt.Fprintln(c.Stderr, "warning: "+output.Printable(w.String()))
@@ -445,7 +445,7 @@ func PrintAudience(c *command.Call, application, document, path string) error {
 	} else if document+path != "" {
 		what = document + path + " in " + what
 	}
-	a, err := command.Request(c, func(ctx context.Context) (api.Audience, error) {
+	a, err := c.Request(func(ctx context.Context) (api.Audience, error) {
 		return c.API.Audience(ctx, application, document, path)
 	})
 	if err == nil {

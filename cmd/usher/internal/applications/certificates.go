@@ -41,11 +41,11 @@ type Certificates struct {
 // yet accepted. It records that consent, and creates private CAs. Neither replaces a certificate. New CAs are removed when the
 // command ends, unless it has called AwaitCertificates or KeepRoots. again is the command that repeats the orders.
 func PrepareCertificates(c *command.Call, hosts []string, again string) (h Certificates, _ error) {
-	all, err := command.InvokeWith(c, c.API.ExportSettings, false)
+	all, err := c.InvokeWith(c.API.ExportSettings, false)
 	if err != nil {
 		return h, err
 	}
-	have, err := command.ListAll(c, c.API.Certificates)
+	have, err := c.ListAll(c.API.Certificates)
 	if err != nil {
 		return h, err
 	}
@@ -103,7 +103,7 @@ func acceptTerms(c *command.Call) (err error) {
 			"--private-ca DOMAIN). Accept its terms (%s)", fsm.LetsEncryptTerms)
 	}
 	if err == nil {
-		_, err = command.Request(c, func(ctx context.Context) (api.Setting, error) {
+		_, err = c.Request(func(ctx context.Context) (api.Setting, error) {
 			return c.API.SetSetting(ctx, string(fsm.ACMEAcceptTerms), "true")
 		})
 	}
@@ -162,7 +162,7 @@ func isListed(have []api.DoorCertificate, name string) bool {
 // createRoot returns the private CA for a domain. A new one is removed if the change is refused, because later hosts would silently use it.
 func createRoot(c *command.Call, have []api.DoorCertificate, domain string) (api.PrivateCA, error) {
 	name := doorcerts.RootName(domain)
-	ca, err := command.InvokeWith(c, c.API.CreatePrivateCA, domain)
+	ca, err := c.InvokeWith(c.API.CreatePrivateCA, domain)
 	if err != nil || isListed(have, name) {
 		return ca, err
 	}
@@ -275,7 +275,7 @@ func (h Certificates) AwaitCertificates(stored string) error {
 // AwaitOrder shows progress until a host has a certificate, or its order has failed or is on hold.
 func AwaitOrder(c *command.Call, host string) (x api.DoorCertificate, err error) {
 	err = c.PollUntil(func(g *command.Progress) (bool, error) {
-		all, err := command.ListAll(c, c.API.Certificates)
+		all, err := c.ListAll(c.API.Certificates)
 		i := slices.IndexFunc(all.Items, func(x api.DoorCertificate) bool { return x.Name == doorcerts.RowName(host) })
 		if err != nil || i < 0 {
 			return true, cmp.Or(err, command.Failed("usher cluster certificate list", "the cluster orders no certificate for %s", host))
@@ -283,7 +283,7 @@ func AwaitOrder(c *command.Call, host string) (x api.DoorCertificate, err error)
 		x = all.Items[i]
 		if x.State == api.CertificatePending && x.Source == api.CertificateFromACME {
 			// An error is ignored, because the next poll reports it.
-			if hold, _ := command.InvokeWith(c, c.API.Setting, string(fsm.ClusterHold)); hold.Value == "true" {
+			if hold, _ := c.InvokeWith(c.API.Setting, string(fsm.ClusterHold)); hold.Value == "true" {
 				g.Show("no certificate is ordered for %s while %s is set", host, fsm.ClusterHold)
 				return true, nil
 			}

@@ -30,8 +30,8 @@ func EngineListCommand(p *command.Program) *cli.Command {
 }
 
 func engineList(c *command.Call) error {
-	list := command.WithOption(command.WithSearch(c, c.API.Engines), api.OfApplication(c.CLI.String("application")))
-	l, err := command.ListAll(c, command.WithOption(list, api.WithDetails()))
+	list := command.WithOption(c.WithSearch(c.API.Engines), api.OfApplication(c.CLI.String("application")))
+	l, err := c.ListAll(command.WithOption(list, api.WithDetails()))
 	if err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func awaitProbes(c *command.Call, a *api.Application) (serving int, err error) {
 	checks, polls := slices.Clone(a.EngineChecks), 0
 	list := command.WithOption(command.WithOption(c.API.Engines, api.OfApplication(a.Name)), api.WithDetails())
 	err = c.PollUntil(func(*command.Progress) (bool, error) {
-		l, err := command.ListAll(c, list)
+		l, err := c.ListAll(list)
 		if err != nil {
 			return true, fmt.Errorf("application %s is stored, but its engines cannot be listed: %w", a.Name, err)
 		}

@@ -51,7 +51,7 @@ func AskHTTPS(c *command.Call, application string, spec *api.ApplicationSpec) (h
 	if h.Certificates, err = PrepareCertificates(c, hostNames(spec.Hosts), h.again); err != nil || len(h.created) == 0 || len(h.replaced) > 0 {
 		return h, err
 	}
-	all, err := command.ListAll(c, c.API.Applications)
+	all, err := c.ListAll(c.API.Applications)
 	inUse := func(a api.Application) bool {
 		return slices.ContainsFunc(hostNames(a.Hosts), func(host string) bool { return slices.Contains(h.hosts, host) })
 	}
@@ -106,7 +106,7 @@ func (h HTTPS) Await(a api.Application) (_ api.Application, err error) {
 		return a, nil
 	}
 	failure := h.AwaitCertificates("application " + a.Name)
-	now, err := command.InvokeWith(c, c.API.Application, a.Name)
+	now, err := c.InvokeWith(c.API.Application, a.Name)
 	if failure == nil {
 		return now, err
 	}
@@ -134,7 +134,7 @@ func (h *HTTPS) forSignIn(a api.Application) (_ api.Application, err error) {
 		return a, nil //nolint:nilerr // the application is stored as asked, and its problems say what it lacks
 	}
 	h.Certificates, a.Settings = wanted, WithHTTPS(a.Settings)
-	return command.Request(c, func(ctx context.Context) (api.Application, error) {
+	return c.Request(func(ctx context.Context) (api.Application, error) {
 		return c.API.PutApplication(ctx, a.Name, a.ApplicationSpec, api.IfMatch(a.Etag))
 	})
 }

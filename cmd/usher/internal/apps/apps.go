@@ -78,7 +78,7 @@ func areDevAgents(nodes []api.Ref) bool {
 }
 
 func list(c *command.Call) error {
-	l, err := command.Invoke(c, c.API.Apps)
+	l, err := c.Invoke(c.API.Apps)
 	if err != nil {
 		return err
 	}
@@ -171,7 +171,7 @@ func readLog(c *command.Call, lines int) (all api.List[api.DocumentLine], _ erro
 	var before time.Time
 	for lines > 0 {
 		size := min(lines, api.MaxPage)
-		page, err := command.Request(c, func(ctx context.Context) (api.List[api.DocumentLine], error) {
+		page, err := c.Request(func(ctx context.Context) (api.List[api.DocumentLine], error) {
 			return c.API.AppLog(ctx, c.Arg(0), api.Page(size, ""), api.Before(before))
 		})
 		if err != nil {

@@ -126,7 +126,7 @@ func checkDir(dir, name string) (string, error) {
 
 // setUp creates the application and the library of the apps, unless they exist.
 func setUp(c *command.Call, host string) error {
-	a, err := command.InvokeWith(c, c.API.Application, application)
+	a, err := c.InvokeWith(c.API.Application, application)
 	spec, only := a.ApplicationSpec, api.IfMatch(a.Etag)
 	switch {
 	case command.IsCode(err, api.CodeNotFound):
@@ -150,14 +150,14 @@ func setUp(c *command.Call, host string) error {
 		return err
 	}
 	if a.Name == "" || c.CLI.IsSet("https") {
-		a, err = command.Request(c, func(ctx context.Context) (api.Application, error) {
+		a, err = c.Request(func(ctx context.Context) (api.Application, error) {
 			return c.API.PutApplication(ctx, application, spec, only)
 		})
 		if err != nil {
 			return err
 		}
 	}
-	_, err = command.Request(c, func(ctx context.Context) (api.Library, error) {
+	_, err = c.Request(func(ctx context.Context) (api.Library, error) {
 		return c.API.PutLibrary(ctx, api.AppsLibrary, api.LibrarySpec{}, api.IfAbsent())
 	})
 	if err != nil && !command.IsCode(err, api.CodePrecondition) {
@@ -187,7 +187,7 @@ func CheckUnclaimed(c *command.Call) error {
 func awaitEngines(c *command.Call) (l api.Apps, _ error) {
 	first, began := c.CLI.IsSet("host"), c.Now()
 	err := c.PollUntil(func(*command.Progress) (_ bool, err error) {
-		l, err = command.Invoke(c, c.API.Apps)
+		l, err = c.Invoke(c.API.Apps)
 		return len(l.Engines) > 0 || !first || c.Now().Sub(began) >= engineWait, err
 	})
 	return l, err
@@ -231,7 +231,7 @@ func start(c *command.Call, name string, revision uint64, remedy string) error {
 		return command.ExplainInterrupt(err, "the files are deployed, and the app continues to start",
 			"usher app log "+output.ShellQuote(name))
 	}
-	a, err := command.InvokeWith(c, c.API.App, name)
+	a, err := c.InvokeWith(c.API.App, name)
 	if err != nil {
 		return err
 	}
@@ -319,7 +319,7 @@ func printOlderClients(c *command.Call, r result) {
 func awaitTrials(c *command.Call, name string, spec api.TrialSpec) (trials []api.Trial, _ error) {
 	began, begun := c.Now(), map[api.Ref]bool{}
 	err := c.PollUntil(func(g *command.Progress) (bool, error) {
-		l, err := command.Request(c, func(ctx context.Context) (api.List[api.Trial], error) { return c.API.TryApp(ctx, name, spec) })
+		l, err := c.Request(func(ctx context.Context) (api.List[api.Trial], error) { return c.API.TryApp(ctx, name, spec) })
 		if err != nil {
 			return false, err
 		}

@@ -60,7 +60,7 @@ func timeOrEmpty(t time.Time) string {
 }
 
 func show(c *command.Call) error {
-	a, err := command.InvokeWith(c, c.API.App, c.Arg(0))
+	a, err := c.InvokeWith(c.API.App, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func show(c *command.Call) error {
 }
 
 func rollback(c *command.Call) error {
-	a, err := command.InvokeWith(c, c.API.App, c.Arg(0))
+	a, err := c.InvokeWith(c.API.App, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func rollback(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	done, err := command.Guarded(c, func(ctx context.Context) (api.Published, error) { return c.API.RollBackAppTo(ctx, a.Name, spec, nil) })
+	done, err := c.Guarded(func(ctx context.Context) (api.Published, error) { return c.API.RollBackAppTo(ctx, a.Name, spec, nil) })
 	if done.Warning != "" {
 		warn(c, done.Warning)
 	}

@@ -24,7 +24,7 @@ func prepareOwnHost(c *command.Call, l api.Apps, name string) (*applications.Cer
 	if err := checkOwnHost(c, host); err != nil || host == "" {
 		return nil, err
 	}
-	all, err := command.ListAll(c, c.API.Applications)
+	all, err := c.ListAll(c.API.Applications)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func checkOwnHost(c *command.Call, host string) error {
 	if host != "" && (!fsm.ValidHost(host) || host[0] == '*') {
 		return command.Usage("write it like sales.example, without a scheme, port or path", "--own-host: %.80q is not a host name", host)
 	}
-	if me, err := command.Invoke(c, c.API.Whoami); err != nil {
+	if me, err := c.Invoke(c.API.Whoami); err != nil {
 		return err
 	} else if me.Role != string(fsm.RoleAdmin) {
 		return command.Failed("ask an administrator to add it once; later deployments keep the host", "--own-host needs the role admin")
@@ -78,7 +78,7 @@ func setOwnHost(c *command.Call, app api.App, host string) error {
 	if !named {
 		return errNoApplication()
 	}
-	a, err := command.InvokeWith(c, c.API.Application, owner)
+	a, err := c.InvokeWith(c.API.Application, owner)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func setOwnHost(c *command.Call, app api.App, host string) error {
 		delete(settings, hostsKey)
 	}
 	a.Settings = settings
-	a, err = command.Request(c, func(ctx context.Context) (api.Application, error) {
+	a, err = c.Request(func(ctx context.Context) (api.Application, error) {
 		return c.API.PutApplication(ctx, owner, a.ApplicationSpec, api.IfMatch(a.Etag))
 	})
 	for _, problem := range a.HostProblems {
@@ -110,7 +110,7 @@ func setOwnHost(c *command.Call, app api.App, host string) error {
 // cannot be used, because the files are deployed.
 func startAtOwnHost(c *command.Call, name string, certificate *applications.Certificates, start func() error) error {
 	host := c.CLI.String("own-host")
-	a, err := command.InvokeWith(c, c.API.App, name)
+	a, err := c.InvokeWith(c.API.App, name)
 	if err == nil {
 		err = setOwnHost(c, a, host)
 	}

@@ -25,13 +25,13 @@ func awaitScript(c *command.Call, name string, done api.Published, remedy string
 	}
 
 	// Without an ID, a trial starts nothing. It records the failure, so that rollbacks skip this deployment.
-	trials, err := command.Request(c, func(ctx context.Context) (api.List[api.Trial], error) {
+	trials, err := c.Request(func(ctx context.Context) (api.List[api.Trial], error) {
 		return c.API.TryApp(ctx, name, api.TrialSpec{Revision: done.At})
 	})
 	if err != nil {
 		return err
 	}
-	a, err := command.InvokeWith(c, c.API.App, name)
+	a, err := c.InvokeWith(c.API.App, name)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 
 func remove(c *command.Call) error {
 	name, spec := c.Arg(0), api.AppRemoval{KeepData: c.CLI.Bool("keep-data")}
-	a, err := command.InvokeWith(c, c.API.App, name)
+	a, err := c.InvokeWith(c.API.App, name)
 	question := "remove app %s, with its data, its secrets, its grants and its tokens"
 	switch {
 	case command.IsCode(err, api.CodeNotFound) && !spec.KeepData:
@@ -62,7 +62,7 @@ func remove(c *command.Call) error {
 
 // removeSettings deletes an app's secrets and its own host.
 func removeSettings(c *command.Call, name string, a api.App) error {
-	secrets, err := command.ListAll(c, func(ctx context.Context, page ...api.Option) (api.List[api.Secret], error) {
+	secrets, err := c.ListAll(func(ctx context.Context, page ...api.Option) (api.List[api.Secret], error) {
 		return c.API.AppSecrets(ctx, name, page...)
 	})
 	for _, s := range secrets.Items {

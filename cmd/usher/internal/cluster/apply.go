@@ -30,7 +30,7 @@ func exportCommand(p *command.Program) *cli.Command {
 		Description: "The file has the settings, applications, providers, grants, rules, libraries, tasks, catalogue, local users, " +
 			"receivers and node tags. Secrets appear only as references, such as ${secret:provider/corp}.",
 		Action: p.Action(command.Exactly(0), func(c *command.Call) error {
-			f, err := command.Invoke(c, c.API.ExportCluster)
+			f, err := c.Invoke(c.API.ExportCluster)
 			if err != nil {
 				return err
 			}
@@ -132,7 +132,7 @@ func shortenedSecret(file []byte, whole *yaml.Node) int {
 // --dry-run, --widen, --abandon-files and --yes.
 func Apply(c *command.Call, in api.ClusterApply) error {
 	in.DryRun = true
-	plan, err := command.Guarded(c, func(ctx context.Context) (api.ClusterPlan, error) { return sendFile(ctx, c, "comparing", in) })
+	plan, err := c.Guarded(func(ctx context.Context) (api.ClusterPlan, error) { return sendFile(ctx, c, "comparing", in) })
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func Apply(c *command.Call, in api.ClusterApply) error {
 	}
 	in.DryRun, in.Version = false, plan.Version
 	step := "applying"
-	plan, err = command.Guarded(c.Confirmed(consent...), func(ctx context.Context) (api.ClusterPlan, error) {
+	plan, err = c.Confirmed(consent...).Guarded(func(ctx context.Context) (api.ClusterPlan, error) {
 		defer func() { step = "" }() // The progress of the files says more than a line for each repetition.
 		return sendFile(ctx, c, step, in)
 	})

@@ -92,7 +92,7 @@ func auditFilter(c *command.Call) api.AuditFilter {
 }
 
 func auditList(c *command.Call) error {
-	l, err := command.NewestItems(c, c.CLI.Int("limit"), command.WithFilter(c.API.Audit, auditFilter(c)))
+	l, err := c.NewestItems(c.CLI.Int("limit"), command.WithFilter(c.API.Audit, auditFilter(c)))
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func outcomeText(a api.Audit) string {
 }
 
 func auditVerify(c *command.Call) error {
-	v, err := command.Invoke(c, c.API.VerifyAudit)
+	v, err := c.Invoke(c.API.VerifyAudit)
 	if err != nil {
 		return err
 	}
@@ -284,7 +284,7 @@ func accesses(c *command.Call, f api.AccessFilter, limit int) (api.List[api.Acce
 		if limit > 0 {
 			page = min(page, limit-len(out.Items))
 		}
-		l, err := command.InvokeWith(c, c.API.Accesses, f, api.Page(page, cursor))
+		l, err := c.InvokeWith(c.API.Accesses, f, api.Page(page, cursor))
 		if err != nil {
 			return out, err
 		}

@@ -48,7 +48,7 @@ func certificateCommand(p *command.Program) *cli.Command {
 
 func certificateList(c *command.Call) error {
 	head := []string{"CERTIFICATE", "STATE", "SOURCE", "EXPIRES", "NEXT ORDER", "HOSTS", "ERROR"}
-	return command.PrintList(c, c.API.Certificates, head, func(x api.DoorCertificate) []string {
+	return c.PrintList(c.API.Certificates, head, func(x api.DoorCertificate) []string {
 		return []string{
 			x.Name, x.State, x.Source, c.RelativeTime(x.Expires), c.RelativeTime(x.NextOrder), strings.Join(x.Hosts, ","), x.Error,
 		}
@@ -85,7 +85,7 @@ func certificateAdd(c *command.Call) (err error) {
 		}
 	}
 	in := api.CertificateFiles{Certificate: files[0], Key: files[1], Force: c.CLI.Bool("force")}
-	x, err := command.InvokeWith(c, c.API.AddCertificate, in)
+	x, err := c.InvokeWith(c.API.AddCertificate, in)
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func certificatePrint(c *command.Call, x api.DoorCertificate) error {
 }
 
 func certificateRenew(c *command.Call) error {
-	x, err := command.InvokeWith(c, c.API.RenewCertificate, c.Arg(0))
+	x, err := c.InvokeWith(c.API.RenewCertificate, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func certificateRenew(c *command.Call) error {
 	}
 	err = c.PollUntil(func(g *command.Progress) (bool, error) {
 		g.Show("ordering a certificate for %s", x.Name)
-		all, err := command.ListAll(c, c.API.Certificates)
+		all, err := c.ListAll(c.API.Certificates)
 		if err != nil {
 			return false, err
 		}

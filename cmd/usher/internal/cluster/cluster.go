@@ -58,7 +58,7 @@ func clusterCommand(p *command.Program) *cli.Command {
 }
 
 func clusterRename(c *command.Call) error {
-	row, err := command.InvokeWith(c, c.API.RenameCluster, c.Arg(0))
+	row, err := c.InvokeWith(c.API.RenameCluster, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func clusterCA(c *command.Call) error {
 	if c.CLI.Bool("doors") {
 		return privateRoots(c)
 	}
-	row, err := command.Invoke(c, c.API.Cluster)
+	row, err := c.Invoke(c.API.Cluster)
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func centralCommand(p *command.Program) *cli.Command {
 }
 
 func centralShow(c *command.Call) error {
-	r, err := command.Invoke(c, c.API.Central)
+	r, err := c.Invoke(c.API.Central)
 	if err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func centralMove(c *command.Call) error {
 	g := c.NewProgress()
 	defer g.Done()
 	g.Show("moving the central role")
-	r, err := command.InvokeWith(c, c.API.MoveCentral, c.Arg(0))
+	r, err := c.InvokeWith(c.API.MoveCentral, c.Arg(0))
 	if err != nil {
 		return command.ExplainInterrupt(err, "the central role may still move", "usher central show")
 	}
@@ -181,7 +181,7 @@ func caCommand(p *command.Program) *cli.Command {
 }
 
 func caShow(c *command.Call) error {
-	a, err := command.Invoke(c, c.API.Authority)
+	a, err := c.Invoke(c.API.Authority)
 	if err != nil {
 		return err
 	}
@@ -245,7 +245,7 @@ func caRotate(c *command.Call) error {
 	if err := c.Confirm("replace the cluster's certificate authority"); err != nil {
 		return err
 	}
-	a, err := command.Invoke(c, c.API.RotateCA)
+	a, err := c.Invoke(c.API.RotateCA)
 	if err != nil {
 		return command.WithNextStep(err, api.Code(fsm.CodeState), seeCA)
 	}
@@ -253,7 +253,7 @@ func caRotate(c *command.Call) error {
 		"if nodes have a --cluster-secret-file, change it on all of them, then run usher setting unset cluster.accept_secret")
 	if !c.CLI.Bool("detach") {
 		err = c.PollUntil(func(g *command.Progress) (bool, error) {
-			if a, err = command.Invoke(c, c.API.Authority, api.Stale()); err != nil {
+			if a, err = c.Invoke(c.API.Authority, api.Stale()); err != nil {
 				return false, err
 			}
 			g.Show("%s", caPhase(a))

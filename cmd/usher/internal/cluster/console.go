@@ -41,7 +41,7 @@ func consoleRun(c *command.Call) error {
 	case c.CLI.IsSet("accept-terms") || c.CLI.IsSet("private-ca"):
 		return command.Usage("add --host NAME", "--accept-terms and --private-ca have no effect by themselves")
 	}
-	link, err := command.Invoke(c, c.API.MakeSignInLink)
+	link, err := c.Invoke(c.API.MakeSignInLink)
 	if command.IsCode(err, api.CodeInvalid) { // An account's login cannot be transferred, so the browser signs in by itself.
 		link = api.SignInLink{URL: strings.TrimSuffix(c.API.Address(), "/") + "/console/"}
 		_ = c.OpenBrowser(link.URL) // The address is printed anyway.
@@ -76,7 +76,7 @@ func consoleServe(c *command.Call, host string) error {
 	if !certs.Orderable(host) {
 		return command.Usage("write it like admin.corp.internal; usher setting unset api.host turns it off", "--host %q is not a host name", host)
 	}
-	status, err := command.Invoke(c, c.API.Status)
+	status, err := c.Invoke(c.API.Status)
 	if err != nil {
 		return err
 	}
@@ -89,11 +89,11 @@ func consoleServe(c *command.Call, host string) error {
 	if err != nil {
 		return err
 	}
-	old, err := command.InvokeWith(c, c.API.Setting, string(fsm.APIHost))
+	old, err := c.InvokeWith(c.API.Setting, string(fsm.APIHost))
 	if err != nil {
 		return err
 	}
-	s, err := command.Request(c, func(ctx context.Context) (api.Setting, error) {
+	s, err := c.Request(func(ctx context.Context) (api.Setting, error) {
 		return c.API.SetSetting(ctx, string(fsm.APIHost), host)
 	})
 	if err != nil {
@@ -113,7 +113,7 @@ func consoleServe(c *command.Call, host string) error {
 		return err
 	}
 	address := "https://" + host
-	if link, err := command.Invoke(c, c.API.MakeSignInLink); err == nil && strings.HasPrefix(link.URL, address+":") { // it has the port
+	if link, err := c.Invoke(c.API.MakeSignInLink); err == nil && strings.HasPrefix(link.URL, address+":") { // it has the port
 		address, _, _ = strings.Cut(link.URL, "/console/")
 	}
 	return c.Print(s, func(o *output.Printer) {

@@ -44,7 +44,7 @@ func nodeDrain(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) {
+	n, err := c.Request(func(ctx context.Context) (api.Node, error) {
 		return drain(ctx, name, api.StateChange{Reason: c.CLI.String("reason"), Deadline: api.Duration(c.CLI.Duration("deadline"))})
 	})
 	if err != nil {
@@ -58,7 +58,7 @@ func nodeDrain(c *command.Call) error {
 		d.then = n.StateThen
 	}
 	err = c.PollUntil(func(g *command.Progress) (bool, error) {
-		if n, err = command.InvokeWith(c, c.API.Node, string(n.ID), api.Stale(), api.Counted()); err != nil {
+		if n, err = c.InvokeWith(c.API.Node, string(n.ID), api.Stale(), api.Counted()); err != nil {
 			return false, err
 		}
 		deadline := c.CLI.Duration("deadline")
@@ -67,7 +67,7 @@ func nodeDrain(c *command.Call) error {
 		over, is, err := d.check(n)
 		if over && d.planned != nil { // The reboot follows, and other nodes may have gone down during the drain.
 			var all api.List[api.Node]
-			all, err = command.ListAll(c, command.AllowStale(c.API.Nodes))
+			all, err = c.ListAll(command.AllowStale(c.API.Nodes))
 			if why := whyNeeded(n, all.Items); why != "" {
 				over, is = false, "is drained, but "+why
 			}
@@ -205,7 +205,7 @@ func engineID(c *command.Call) (peer.EngineID, error) {
 
 // ownerOfShared returns the ID of the node under which a shared engine is listed.
 func ownerOfShared(c *command.Call, name string) (string, error) {
-	l, err := command.ListAll(c, command.AllowStale(c.API.Engines))
+	l, err := c.ListAll(command.AllowStale(c.API.Engines))
 	if err != nil {
 		return "", err
 	}
@@ -231,7 +231,7 @@ func engineState(c *command.Call, set func(context.Context, peer.EngineID, api.S
 	if err != nil {
 		return err
 	}
-	e, err := command.Request(c, func(ctx context.Context) (api.Engine, error) {
+	e, err := c.Request(func(ctx context.Context) (api.Engine, error) {
 		return set(ctx, id, api.StateChange{Reason: c.CLI.String("reason")})
 	})
 	if err != nil {
@@ -258,7 +258,7 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 	if node, _, _ := strings.Cut(string(id), "/"); deadline > 0 {
 		c.AnnounceEnding(api.SessionFilter{Node: node, Engine: c.CLI.String("engine")}, true)
 	}
-	e, err := command.Request(c, func(ctx context.Context) (api.Engine, error) {
+	e, err := c.Request(func(ctx context.Context) (api.Engine, error) {
 		return c.API.DrainEngine(ctx, id, api.StateChange{Reason: c.CLI.String("reason")})
 	})
 	if err != nil {
@@ -268,7 +268,7 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 	var absentRemain error // why the sessions whose node has stopped could not be ended
 	polls, began, what := 0, c.Now(), engineText(e)
 	err = c.PollUntil(func(g *command.Progress) (bool, error) {
-		if e, err = command.InvokeWith(c, c.API.Engine, e.ID, api.Stale()); err != nil {
+		if e, err = c.InvokeWith(c.API.Engine, e.ID, api.Stale()); err != nil {
 			return false, err
 		}
 		if e.State != peer.StateDraining && e.Modified == 0 {
@@ -317,7 +317,7 @@ func engineDrain(c *command.Call, mover *sessionMover) error {
 // endSessions does for one engine what an agent does at its node's deadline: it moves the sessions whose state can be saved, and closes
 // the others.
 func endSessions(c *command.Call, engine peer.EngineID) error {
-	l, err := command.ListAll(c, command.WithFilter(c.API.Sessions, api.SessionFilter{Engine: string(engine)}))
+	l, err := c.ListAll(command.WithFilter(c.API.Sessions, api.SessionFilter{Engine: string(engine)}))
 	if err != nil {
 		return err
 	}

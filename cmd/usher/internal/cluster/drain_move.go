@@ -54,7 +54,7 @@ func newSessionMover(c *command.Call) (*sessionMover, error) {
 
 // sessions lists the sessions to move. Those of a shared engine stay if only a node drains, because other nodes forward them.
 func (m *sessionMover) sessions() (api.List[api.Session], error) {
-	l, err := command.ListAll(m.c, m.list)
+	l, err := m.c.ListAll(m.list)
 	l.Items = slices.DeleteFunc(l.Items, func(s api.Session) bool { return s.Shared && !m.c.CLI.IsSet("engine") })
 	return l, err
 }
@@ -94,7 +94,7 @@ func (m *sessionMover) move(sessions []api.Session) []error {
 	var moves sync.WaitGroup
 	for i, s := range sessions {
 		moves.Go(func() {
-			_, errs[i] = command.Request(m.c, func(ctx context.Context) (api.MovedSession, error) {
+			_, errs[i] = m.c.Request(func(ctx context.Context) (api.MovedSession, error) {
 				return m.c.API.MoveSession(ctx, s.ID, api.SessionMove{From: s.Engine})
 			})
 		})

@@ -73,7 +73,7 @@ func awaitHealth(c *command.Call) (api.Status, error) {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	for {
-		s, err := command.Request(c, func(ctx context.Context) (api.Status, error) {
+		s, err := c.Request(func(ctx context.Context) (api.Status, error) {
 			if wait > 0 { // An agent that hangs must not prolong the wait by --timeout.
 				var cancel context.CancelFunc
 				ctx, cancel = context.WithTimeout(ctx, max(min(wait, 5*time.Second), 2*time.Second))

@@ -79,7 +79,7 @@ func logReaders(c *command.Call) (out []*logReader, err error) {
 	if c.Arg(0) != "" {
 		return nil, command.Usage("omit one of them", "NODE (%s) and --all cannot both be given", c.Arg(0))
 	}
-	nodes, err := command.ListAll(c, c.API.Nodes)
+	nodes, err := c.ListAll(c.API.Nodes)
 	for _, n := range nodes.Items {
 		out = append(out, &logReader{node: n.Name, filter: f})
 	}
@@ -95,7 +95,7 @@ func readLogs(c *command.Call, readers []*logReader) []nodeLine {
 		var reading sync.WaitGroup
 		for _, r := range some {
 			reading.Go(func() {
-				r.log, r.err = command.Request(c, func(ctx context.Context) (api.NodeLog, error) {
+				r.log, r.err = c.Request(func(ctx context.Context) (api.NodeLog, error) {
 					return c.API.NodeLog(ctx, r.node, r.filter)
 				})
 			})

@@ -30,7 +30,7 @@ func nodeList(c *command.Call) error {
 
 	statuses := strings.Join(c.CLI.StringSlice("status"), ",")
 	filter := api.NodesWith(peer.Status(statuses), c.CLI.String("role"), c.CLI.StringSlice("tag")...)
-	l, err := command.ListAll(c, command.WithOption(command.WithSearch(c, c.API.Nodes), filter))
+	l, err := c.ListAll(command.WithOption(c.WithSearch(c.API.Nodes), filter))
 	if err != nil {
 		return err
 	}

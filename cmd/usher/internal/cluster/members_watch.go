@@ -197,11 +197,11 @@ func (w *memberWatch) refresh(change api.Event) error {
 	}
 
 	c := w.c
-	s, err := command.Invoke(c, c.API.Status, api.Stale())
+	s, err := c.Invoke(c.API.Status, api.Stale())
 	if err != nil {
 		return err
 	}
-	nodes, err := command.ListAll(c, command.AllowStale(c.API.Nodes))
+	nodes, err := c.ListAll(command.AllowStale(c.API.Nodes))
 	if err != nil || len(nodes.Items) == 0 { // An agent without the state would seem to have lost all nodes.
 		return err
 	}

@@ -134,7 +134,7 @@ func nodeOrSelf(c *command.Call) (string, error) {
 	if name := c.Arg(0); name != "" {
 		return "", command.Usage("omit one of them", "NODE (%s) and --self cannot both be given", name)
 	}
-	s, err := command.Invoke(c, c.API.Status, api.Stale())
+	s, err := c.Invoke(c.API.Status, api.Stale())
 	return string(s.Node.ID), err
 }
 
@@ -150,7 +150,7 @@ func nodeShow(c *command.Call) error {
 	if c.CLI.Bool("day") {
 		return showStatistics(c, c.Arg(0))
 	}
-	n, err := command.InvokeWith(c, c.API.Node, c.Arg(0))
+	n, err := c.InvokeWith(c.API.Node, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -244,7 +244,7 @@ func nodeSet(c *command.Call) error {
 	if u == (api.NodeUpdate{}) && edit.empty() {
 		return command.Usage("add --weight, --priority, --tags, --add-tag, --remove-tag or --public-name", "there is nothing to set")
 	}
-	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) { return updateNode(ctx, c.API, c.Arg(0), u, edit) })
+	n, err := c.Request(func(ctx context.Context) (api.Node, error) { return updateNode(ctx, c.API, c.Arg(0), u, edit) })
 	if err != nil {
 		return err
 	}
@@ -266,7 +266,7 @@ func nodeState(c *command.Call, set stateFunc) error {
 	change := api.StateChange{
 		Reason: c.CLI.String("reason"), Deadline: api.Duration(c.CLI.Duration("deadline")), AbandonWork: c.CLI.Bool("abandon-work"),
 	}
-	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) {
+	n, err := c.Request(func(ctx context.Context) (api.Node, error) {
 		return set(ctx, name, change)
 	})
 	if err != nil {
@@ -289,7 +289,7 @@ func nodeActivate(c *command.Call) (err error) {
 }
 
 func nodeRemove(c *command.Call) error {
-	n, err := command.InvokeWith(c, c.API.Node, c.Arg(0))
+	n, err := c.InvokeWith(c.API.Node, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -356,10 +356,10 @@ func RemovalWarning(c *command.Call) (text string) {
 	if c.CLI.Bool("yes") {
 		return ""
 	}
-	if s, _ := command.InvokeWith(c, c.API.Setting, "log.archive", api.Stale()); s.Value == "false" {
+	if s, _ := c.InvokeWith(c.API.Setting, "log.archive", api.Stale()); s.Value == "false" {
 		text += "; usher audit access will no longer show its records"
 	}
-	if s, _ := command.InvokeWith(c, c.API.Setting, "sign_in.provider", api.Stale()); s.Value != "" {
+	if s, _ := c.InvokeWith(c.API.Setting, "sign_in.provider", api.Stale()); s.Value != "" {
 		text += "; all users and administrators will have to sign in again, because the node knows the sign-in keys"
 	}
 	return text
@@ -384,7 +384,7 @@ func engineSet(c *command.Call) error {
 		return err
 	}
 	weight := c.CLI.Int("weight")
-	e, err := command.Request(c, func(ctx context.Context) (api.Engine, error) {
+	e, err := c.Request(func(ctx context.Context) (api.Engine, error) {
 		return c.API.UpdateEngine(ctx, id, api.EngineUpdate{Weight: &weight})
 	})
 	if err != nil {
@@ -418,7 +418,7 @@ func nodeDoctor(c *command.Call) error {
 }
 
 func nodeReload(c *command.Call) error {
-	r, err := command.Invoke(c, c.API.ReloadConfig)
+	r, err := c.Invoke(c.API.ReloadConfig)
 	if err != nil && c.Address(c.CLI) == "" && !command.IsCode(err, api.CodeInvalid) {
 		// The configuration file says where the agent's socket is. If the file is invalid, that is the likely cause of the failed
 		// request, so report it instead.

@@ -11,7 +11,7 @@ import (
 )
 
 func privateCAs(c *command.Call) (api.List[api.PrivateCA], error) {
-	all, err := command.ListAll(c, c.API.PrivateCAs)
+	all, err := c.ListAll(c.API.PrivateCAs)
 	if err == nil && len(all.Items) == 0 {
 		err = command.Failed("usher application set NAME --https creates one for a private host name", "the doors have no private CA")
 	}
@@ -55,7 +55,7 @@ func rotatePrivateCAs(c *command.Call) error {
 			if switching {
 				in.SwitchTo = ca.Next.Fingerprint
 			}
-			all.Items[i], err = command.Request(c, func(ctx context.Context) (api.PrivateCA, error) {
+			all.Items[i], err = c.Request(func(ctx context.Context) (api.PrivateCA, error) {
 				return c.API.RotatePrivateCA(ctx, ca.Domain, in)
 			})
 			if err != nil {

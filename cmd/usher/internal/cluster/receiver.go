@@ -119,7 +119,7 @@ func receiverPrint(c *command.Call, r api.Receiver) error {
 
 func receiverList(c *command.Call) error {
 	head := strings.Fields("RECEIVER FORMAT FILTERS ACCEPTED WAITING FAILURE")
-	return command.PrintList(c, c.API.Receivers, head, func(r api.Receiver) []string {
+	return c.PrintList(c.API.Receivers, head, func(r api.Receiver) []string {
 		return []string{r.Name, r.Format, r.Filters(), c.RelativeTime(r.Delivered), strconv.Itoa(r.Waiting), r.Failure}
 	})
 }

@@ -68,7 +68,7 @@ func nodeRestart(c *command.Call) error {
 		if err != nil {
 			return err
 		}
-		if one, err = command.InvokeWith(c, c.API.Node, name); err != nil {
+		if one, err = c.InvokeWith(c.API.Node, name); err != nil {
 			return err
 		}
 	}
@@ -92,11 +92,11 @@ func nodeRestart(c *command.Call) error {
 
 // confirmRestarts checks the nodes, and returns those to restart once the user has agreed. only is the one to restart, or "" for all.
 func confirmRestarts(c *command.Call, only peer.ID) ([]api.Node, error) {
-	cluster, err := command.Invoke(c, c.API.Cluster)
+	cluster, err := c.Invoke(c.API.Cluster)
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := command.ListAll(c, c.API.Nodes)
+	nodes, err := c.ListAll(c.API.Nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func belowStartLevel(level uint32, nodes []api.Node) error {
 
 // announceRestarts warns of the open pages that the restarts end unless their users leave in time.
 func announceRestarts(c *command.Call, targets []api.Node) {
-	open, _ := command.ListAll(c, command.WithFilter(c.API.Sessions, api.SessionFilter{})) // An error only costs the warning.
+	open, _ := c.ListAll(command.WithFilter(c.API.Sessions, api.SessionFilter{})) // An error only costs the warning.
 	c.AnnounceEndingOf(slices.DeleteFunc(open.Items, func(s api.Session) bool {
 		restarts := slices.ContainsFunc(targets, func(n api.Node) bool { return n.ID == s.Engine.Node() })
 		resumes := c.CLI.Bool("keep-apps") && s.Engine.Name() == fsm.AppsEngine
@@ -190,7 +190,7 @@ func planRestarts(c *command.Call, nodes []api.Node, only peer.ID, level uint32)
 			continue
 		}
 		g.Show("checking %s", n.Name)
-		installed, err := command.InvokeWith(c, c.API.Installation, string(n.ID))
+		installed, err := c.InvokeWith(c.API.Installation, string(n.ID))
 		rises = rises && (err != nil && isRestarting(n) || installed.FeatureLevel > level && (wanted || !installed.Outdated))
 		switch {
 		case !wanted:
@@ -293,7 +293,7 @@ func pagesText(c *command.Call, n api.Node) string {
 		return ""
 	}
 	// Without the list, the progress only lacks the names.
-	sessions, _ := command.InvokeWith(c, c.API.Sessions, api.SessionFilter{Node: string(n.ID)}, api.Stale())
+	sessions, _ := c.InvokeWith(c.API.Sessions, api.SessionFilter{Node: string(n.ID)}, api.Stale())
 	var pages []string
 	for _, s := range sessions.Items {
 		if len(pages) < named && s.WebSockets+s.InFlight > 0 {
@@ -310,7 +310,7 @@ func pagesText(c *command.Call, n api.Node) string {
 func awaitVoters(c *command.Call, label string) error {
 	began := c.Now()
 	return c.PollUntil(func(g *command.Progress) (bool, error) {
-		s, err := command.Invoke(c, c.API.Status, api.Stale())
+		s, err := c.Invoke(c.API.Status, api.Stale())
 		switch {
 		case err != nil || s.Quorum && s.Servers.Reachable == s.Servers.Voters:
 			return true, err
@@ -349,7 +349,7 @@ func restartNode(c *command.Call, n api.Node, deadline func() api.Duration, labe
 			return restarted{}, err
 		}
 		id := string(n.ID)
-		n, err = command.Request(c, func(ctx context.Context) (api.Node, error) {
+		n, err = c.Request(func(ctx context.Context) (api.Node, error) {
 			return c.API.Restart(ctx, id, api.RestartSpec{Deadline: deadline(), KeepApps: keepApps})
 		})
 		if err != nil {
@@ -372,7 +372,7 @@ func restartNode(c *command.Call, n api.Node, deadline func() api.Duration, labe
 	if err != nil {
 		return restarted{}, err
 	}
-	installed, err := command.InvokeWith(c, c.API.Installation, string(n.ID))
+	installed, err := c.InvokeWith(c.API.Installation, string(n.ID))
 	return reportRestart(c, n, label, installed.Disconnected), err
 }
 
@@ -392,7 +392,7 @@ func reportRestart(c *command.Call, n api.Node, label string, pages int) restart
 func awaitComeback(c *command.Call, n api.Node, label string, boot uint64, back func(api.Node) (bool, error)) (api.Node, error) {
 	limit, lastUp := cmp.Or(c.CLI.Duration("healthy-within"), defaultComeback), c.Now()
 	err := c.PollUntil(func(g *command.Progress) (bool, error) {
-		now, err := command.InvokeWith(c, c.API.Node, string(n.ID), api.Stale(), api.Counted())
+		now, err := c.InvokeWith(c.API.Node, string(n.ID), api.Stale(), api.Counted())
 		is := "is restarting"
 		if err == nil {
 			n = now
@@ -427,7 +427,7 @@ func checkUntilRestart(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	n, err := command.InvokeWith(c, c.API.Node, name)
+	n, err := c.InvokeWith(c.API.Node, name)
 	if err != nil {
 		return err
 	}
@@ -473,7 +473,7 @@ func whyNeeded(n api.Node, all []api.Node) string {
 // checkSpare returns an error if the cluster cannot do without a node that is about to be drained for a restart. With two
 // voters, waiting would not help, so it only warns.
 func checkSpare(c *command.Call, n api.Node) error {
-	all, err := command.ListAll(c, c.API.Nodes)
+	all, err := c.ListAll(c.API.Nodes)
 	if why := whyNeeded(n, all.Items); why != "" {
 		return command.Failed("run the command again when they are active and reach each other; "+n.Name+" is unchanged", "%s", why)
 	}

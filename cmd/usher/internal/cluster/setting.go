@@ -75,7 +75,7 @@ func settingCommand(p *command.Program) *cli.Command {
 }
 
 func settingGet(c *command.Call) error {
-	s, err := command.InvokeWith(c, c.API.Setting, c.Arg(0))
+	s, err := c.InvokeWith(c.API.Setting, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func settingUnset(c *command.Call) error {
 }
 
 func settingWrite(c *command.Call, write func(context.Context) (api.Setting, error)) error {
-	s, err := command.Request(c, write)
+	s, err := c.Request(write)
 	if err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func settingWrite(c *command.Call, write func(context.Context) (api.Setting, err
 }
 
 func settingExport(c *command.Call) error {
-	s, err := command.InvokeWith(c, c.API.ExportSettings, c.CLI.Bool("all"))
+	s, err := c.InvokeWith(c.API.ExportSettings, c.CLI.Bool("all"))
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func settingImport(c *command.Call) error {
 			return c.API.ExportSettings(ctx, false, opts...)
 		}
 	}
-	out, err := command.Request(c, func(ctx context.Context) (api.Settings, error) { return send(ctx, s) })
+	out, err := c.Request(func(ctx context.Context) (api.Settings, error) { return send(ctx, s) })
 	if err != nil {
 		return err
 	}
@@ -209,7 +209,7 @@ func readSettings(c *command.Call, path string) (api.Settings, error) {
 }
 
 func settingHistory(c *command.Call) error {
-	l, err := command.NewestItems(c, c.CLI.Int("limit"), func(ctx context.Context, opts ...api.Option) (api.List[api.Audit], error) {
+	l, err := c.NewestItems(c.CLI.Int("limit"), func(ctx context.Context, opts ...api.Option) (api.List[api.Audit], error) {
 		return c.API.SettingHistory(ctx, c.Arg(0), opts...)
 	})
 	if err != nil {
@@ -285,7 +285,7 @@ func addAuthor(c *command.Call, ch SettingChange, revision uint64) SettingChange
 	if ch.Source != api.SourceDefault {
 		return ch
 	}
-	l, err := command.InvokeWith(c, c.API.SettingHistory, ch.Key)
+	l, err := c.InvokeWith(c.API.SettingHistory, ch.Key)
 	if err != nil {
 		return ch // the change is shown without an author
 	}
@@ -335,7 +335,7 @@ func printChange(c *command.Call, ch SettingChange) error {
 }
 
 func settingList(c *command.Call) error {
-	l, err := command.ListAll(c, c.API.Settings)
+	l, err := c.ListAll(c.API.Settings)
 	if err != nil {
 		return err
 	}

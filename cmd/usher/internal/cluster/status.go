@@ -45,7 +45,7 @@ func statusRun(c *command.Call) error {
 		return showStatistics(c, "")
 	}
 
-	s, err := command.Invoke(c, c.API.Status)
+	s, err := c.Invoke(c.API.Status)
 	if err != nil {
 		return err
 	}
@@ -57,12 +57,12 @@ func statusRun(c *command.Call) error {
 		if s.Stale { // the status request has just timed out waiting for a quorum, so do not wait again
 			list = command.AllowStale(list)
 		}
-		if nodes, err = command.ListAll(c, list); err != nil {
+		if nodes, err = c.ListAll(list); err != nil {
 			return err
 		}
 		// The status is useful without these, which a limited token may not read.
-		cluster, _ = command.Invoke(c, c.API.Cluster, api.Stale())
-		applications, _ = command.Invoke(c, c.API.ApplicationAccess, api.Stale())
+		cluster, _ = c.Invoke(c.API.Cluster, api.Stale())
+		applications, _ = c.Invoke(c.API.ApplicationAccess, api.Stale())
 	}
 	return c.Print(s, func(o *output.Printer) {
 		o.StaleNotice(s)
@@ -210,10 +210,10 @@ func barsOf(minutes api.Figures, node string) api.FiguresFilter {
 // showStatistics prints the statistics of the last 24 hours for a node, or for the cluster if node is "". JSON output has one value per
 // minute.
 func showStatistics(c *command.Call, node string) error {
-	minutes, err := command.InvokeWith(c, c.API.Figures, api.FiguresFilter{Node: node})
+	minutes, err := c.InvokeWith(c.API.Figures, api.FiguresFilter{Node: node})
 	var merged api.Figures
 	if err == nil && c.CLI.String("output") == command.FormatTable {
-		merged, err = command.InvokeWith(c, c.API.Figures, barsOf(minutes, node))
+		merged, err = c.InvokeWith(c.API.Figures, barsOf(minutes, node))
 	}
 	if err != nil {
 		return err

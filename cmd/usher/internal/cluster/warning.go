@@ -54,7 +54,7 @@ func warningCommand(p *command.Program) *cli.Command {
 }
 
 func warningList(c *command.Call) error {
-	l, err := command.ListAll(c, c.API.Warnings)
+	l, err := c.ListAll(c.API.Warnings)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func warningList(c *command.Call) error {
 }
 
 func warningAcknowledge(c *command.Call) error {
-	w, err := command.Request(c, func(ctx context.Context) (api.Warning, error) {
+	w, err := c.Request(func(ctx context.Context) (api.Warning, error) {
 		return c.API.AcknowledgeWarning(ctx, api.AcknowledgeWarning{ID: c.Arg(0), Note: c.CLI.String("note")})
 	})
 	if err != nil {
@@ -109,7 +109,7 @@ func warningSilence(c *command.Call) error {
 		}
 		in.For = api.Duration(age)
 	}
-	w, err := command.InvokeWith(c, c.API.SilenceWarning, in)
+	w, err := c.InvokeWith(c.API.SilenceWarning, in)
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func warningSilence(c *command.Call) error {
 }
 
 func warningTest(c *command.Call) error {
-	t, err := command.Request(c, func(ctx context.Context) (api.AlarmTest, error) {
+	t, err := c.Request(func(ctx context.Context) (api.AlarmTest, error) {
 		return c.API.TestAlarm(ctx, api.TestAlarm{For: api.Duration(c.CLI.Duration("for")), End: c.CLI.Bool("end")})
 	})
 	if err != nil {

@@ -248,8 +248,8 @@ func (c *Call) Reconnect() {
 }
 
 // Request makes one API request, limited by --timeout. If that is a change, it is guarded, so f may be called again; see Guarded.
-func Request[T any](c *Call, f func(context.Context) (T, error)) (T, error) {
-	out, err := Guarded(c, func(ctx context.Context) (T, error) {
+func (c *Call) Request[T any](f func(context.Context) (T, error)) (T, error) {
+	out, err := c.Guarded(func(ctx context.Context) (T, error) {
 		ctx, cancel := context.WithTimeout(ctx, c.CLI.Duration("timeout"))
 		defer cancel()
 		return f(ctx)
@@ -262,18 +262,18 @@ func Request[T any](c *Call, f func(context.Context) (T, error)) (T, error) {
 
 // Do makes one API request that has no result, limited by --timeout.
 func (c *Call) Do(f func(context.Context) error) error {
-	_, err := Request(c, func(ctx context.Context) (struct{}, error) { return struct{}{}, f(ctx) })
+	_, err := c.Request(func(ctx context.Context) (struct{}, error) { return struct{}{}, f(ctx) })
 	return err
 }
 
 // Invoke calls a client method that has no arguments, limited by --timeout.
-func Invoke[T any](c *Call, method func(context.Context, ...api.Option) (T, error), opts ...api.Option) (T, error) {
-	return Request(c, func(ctx context.Context) (T, error) { return method(ctx, opts...) })
+func (c *Call) Invoke[T any](method func(context.Context, ...api.Option) (T, error), opts ...api.Option) (T, error) {
+	return c.Request(func(ctx context.Context) (T, error) { return method(ctx, opts...) })
 }
 
 // InvokeWith calls a client method that has one argument, limited by --timeout.
-func InvokeWith[A, T any](c *Call, method func(context.Context, A, ...api.Option) (T, error), arg A, opts ...api.Option) (T, error) {
-	return Request(c, func(ctx context.Context) (T, error) { return method(ctx, arg, opts...) })
+func (c *Call) InvokeWith[A, T any](method func(context.Context, A, ...api.Option) (T, error), arg A, opts ...api.Option) (T, error) {
+	return c.Request(func(ctx context.Context) (T, error) { return method(ctx, arg, opts...) })
 }
 
 // UntilSignal derives a context that the first signal cancels.
@@ -298,8 +298,8 @@ func (p *Program) UntilSignal(parent context.Context) (context.Context, context.
 type Lister[T any] func(context.Context, ...api.Option) (api.List[T], error)
 
 // ListAll fetches all pages of a collection, each within --timeout. Items is never nil, so that an empty collection is [] in JSON.
-func ListAll[T any](c *Call, list Lister[T]) (api.List[T], error) {
-	l, err := api.All(c.Ctx, func(_ context.Context, opts ...api.Option) (api.List[T], error) { return Invoke(c, list, opts...) })
+func (c *Call) ListAll[T any](list Lister[T]) (api.List[T], error) {
+	l, err := api.All(c.Ctx, func(_ context.Context, opts ...api.Option) (api.List[T], error) { return c.Invoke(list, opts...) })
 	if l.Items == nil {
 		l.Items = []T{}
 	}
@@ -319,8 +319,8 @@ func WithOption[T any](list Lister[T], o api.Option) Lister[T] {
 }
 
 // NewestItems fetches the first n items of a list that is sorted newest first.
-func NewestItems[T any](c *Call, n int, list Lister[T]) (api.List[T], error) {
-	return Request(c, func(ctx context.Context) (api.List[T], error) {
+func (c *Call) NewestItems[T any](n int, list Lister[T]) (api.List[T], error) {
+	return c.Request(func(ctx context.Context) (api.List[T], error) {
 		l, err := list(ctx, api.Page(n, ""))
 		if l.Items == nil {
 			l.Items = []T{}
@@ -379,8 +379,8 @@ func (p *Program) ConnectTo(ctx context.Context, c *cli.Context, cfg config.Conf
 
 // IsCode reports whether err is an API error with the given code.
 func IsCode(err error, code api.Code) bool {
-	var p *api.Problem
-	return errors.As(err, &p) && p.Code == code
+	p, ok := errors.AsType[*api.Problem](err)
+	return ok && p.Code == code
 }
 
 // Arg returns positional argument n, counted from 0, or "" if there is none.
@@ -390,7 +390,7 @@ func (c *Call) Arg(n int) string { return c.CLI.Args().Get(n) }
 func AllowStale[T any](list Lister[T]) Lister[T] { return WithOption(list, api.Stale()) }
 
 // WithSearch applies --search, --sort and --state to a lister. Unset flags add nothing to the request.
-func WithSearch[T any](c *Call, list Lister[T]) Lister[T] {
+func (c *Call) WithSearch[T any](list Lister[T]) Lister[T] {
 	return func(ctx context.Context, opts ...api.Option) (api.List[T], error) {
 		return list(ctx, append(opts[:len(opts):len(opts)], api.Search(c.CLI.String("search")), api.Sort(c.CLI.String("sort")),
 			api.InState(c.CLI.String("state")))...)

@@ -21,7 +21,7 @@ func (p *Program) caution(c api.Caution) {
 
 // Guarded makes a change, and deals with the cautions for which the API refuses it: it prints them, asks once for all, and repeats the
 // change. While other nodes are getting files that the change needs, it shows the progress. ctx has no timeout; see Request.
-func Guarded[T any](c *Call, change func(ctx context.Context) (T, error)) (out T, err error) {
+func (c *Call) Guarded[T any](change func(ctx context.Context) (T, error)) (out T, err error) {
 	accepted := c.consentOfFlags()
 	progress := c.NewProgress()
 	defer progress.Done()

@@ -14,7 +14,7 @@ func (p *Program) announce(text string) {
 // AnnounceEnding warns that the command will end the open pages of some sessions. The API announces most changes itself, but only when
 // it receives them, so a command that asks a question must call this first. If the sessions cannot be listed, the command goes on.
 func (c *Call) AnnounceEnding(f api.SessionFilter, atMost bool) {
-	l, _ := ListAll(c, WithFilter(c.API.Sessions, f))
+	l, _ := c.ListAll(WithFilter(c.API.Sessions, f))
 	c.AnnounceEndingOf(l.Items, atMost)
 }
 

@@ -156,8 +156,7 @@ func explainProblem(err error, p *api.Problem) *Failure {
 
 // WithNextStep attaches next to err if err is an API error with the given code and has no next step of its own.
 func WithNextStep(err error, code api.Code, next string) error {
-	var p *api.Problem
-	if errors.As(err, &p) && p.Code == code && p.Next == "" {
+	if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == code && p.Next == "" {
 		return NewFailure(ExitFailed, err, next)
 	}
 	return err

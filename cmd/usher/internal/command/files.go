@@ -106,8 +106,7 @@ func (c *Call) ReadImport(path string, limit int64) ([]byte, error) {
 
 // ImportError returns the error for a file that cannot be parsed. If err has its own next step, that replaces next.
 func ImportError(path, next string, err error) error {
-	var fault *yamlfile.Error
-	if errors.As(err, &fault) {
+	if fault, ok := errors.AsType[*yamlfile.Error](err); ok {
 		next = fault.Next
 	}
 	return Failed(next, "%s: %w", path, err)

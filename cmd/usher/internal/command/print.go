@@ -56,7 +56,7 @@ func (c *Call) staleNotice(m api.Meta) func(*output.Printer) {
 	if !m.Stale {
 		return func(*output.Printer) {}
 	}
-	s, err := Invoke(c, c.API.Status, api.Stale())
+	s, err := c.Invoke(c.API.Status, api.Stale())
 	if err != nil {
 		return func(o *output.Printer) { o.Line("state as of index %d, %s old\n", m.Revision, output.Age(m.Age.D())) }
 	}
@@ -65,8 +65,8 @@ func (c *Call) staleNotice(m api.Meta) func(*output.Printer) {
 }
 
 // PrintList fetches a whole collection and prints it as a table or as JSON. The rows in more are appended to the table only.
-func PrintList[T any](c *Call, list Lister[T], head []string, cells func(T) []string, more ...[]string) error {
-	l, err := ListAll(c, list)
+func (c *Call) PrintList[T any](list Lister[T], head []string, cells func(T) []string, more ...[]string) error {
+	l, err := c.ListAll(list)
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func PrintList[T any](c *Call, list Lister[T], head []string, cells func(T) []st
 
 // EmitToken prints a new token, whose secret is shown only once. If printing fails, it revokes the token, so that no valid token is
 // left that no one has.
-func EmitToken[T any](c *Call, v any, id string, revoke func(context.Context, string, ...api.Option) (T, error),
+func (c *Call) EmitToken[T any](v any, id string, revoke func(context.Context, string, ...api.Option) (T, error),
 	asText func(*output.Printer),
 ) error {
 	c.Survive(syscall.SIGPIPE)
@@ -90,7 +90,7 @@ func EmitToken[T any](c *Call, v any, id string, revoke func(context.Context, st
 		return nil
 	}
 	const next = "create another token with a writable standard output"
-	if _, rerr := Request(c, func(ctx context.Context) (T, error) { return revoke(ctx, id) }); rerr != nil {
+	if _, rerr := c.Request(func(ctx context.Context) (T, error) { return revoke(ctx, id) }); rerr != nil {
 		return Failed("revoke it, then "+next, "the new token %s could not be printed and is still valid: %w", id, errors.Join(err, rerr))
 	}
 	return Failed(next, "the new token was revoked, because it could not be printed: %w", err)

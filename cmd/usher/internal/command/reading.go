@@ -43,7 +43,7 @@ func (c *Call) read(do func(*Call) error) error {
 
 	// A node that is known to be down has nothing to list. If the nodes cannot be read, none is known to be.
 	silent := slices.Clone(*c.missing.Load())
-	nodes, _ := ListAll(c, AllowStale(c.API.Nodes))
+	nodes, _ := c.ListAll(AllowStale(c.API.Nodes))
 	silent = slices.DeleteFunc(silent, func(missing api.Ref) bool {
 		return slices.ContainsFunc(nodes.Items, func(n api.Node) bool {
 			return n.ID == missing.ID && (n.Status == peer.StatusLeft || n.Status == peer.StatusFailed)

@@ -17,7 +17,7 @@ func (c *Call) abandonsFiles() bool { return c.CLI.Bool("abandon-files") || c.CL
 
 // previewRemoval ignores an error, which the change itself reports.
 func (c *Call) previewRemoval(node string) api.Removal {
-	preview, _ := Request(c, func(ctx context.Context) (api.Removal, error) {
+	preview, _ := c.Request(func(ctx context.Context) (api.Removal, error) {
 		return c.API.PreviewRemoval(ctx, node, api.RemovalSpec{})
 	})
 	return preview

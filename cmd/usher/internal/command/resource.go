@@ -32,7 +32,7 @@ func NewResource[T, S any](c *Call, noun string,
 
 // Fetch fetches the resource named by the first argument.
 func (n Resource[T, S]) Fetch() (T, error) {
-	return Request(n.Call, func(ctx context.Context) (T, error) { return n.get(ctx, n.Arg(0)) })
+	return n.Call.Request(func(ctx context.Context) (T, error) { return n.get(ctx, n.Arg(0)) })
 }
 
 // Show fetches and prints the resource named by the first argument.
@@ -46,7 +46,7 @@ func (n Resource[T, S]) Show() error {
 
 // Add creates a resource. It fails if the name is taken.
 func (n Resource[T, S]) Add(name string, spec S) (T, error) {
-	one, err := Request(n.Call, func(ctx context.Context) (T, error) {
+	one, err := n.Call.Request(func(ctx context.Context) (T, error) {
 		return n.put(ctx, name, spec, api.IfAbsent())
 	})
 	if IsCode(err, api.CodePrecondition) {
@@ -65,7 +65,7 @@ func (n Resource[T, S]) Set(name, etag string, spec S, change func(*Call, *S) er
 		return err
 	}
 
-	one, err := Request(n.Call, func(ctx context.Context) (T, error) { return n.put(ctx, name, spec, api.IfMatch(etag)) })
+	one, err := n.Call.Request(func(ctx context.Context) (T, error) { return n.put(ctx, name, spec, api.IfMatch(etag)) })
 	if err != nil {
 		return err
 	}

@@ -53,7 +53,7 @@ func DeployDir(c *command.Call, dir, app string, describe func(files, dirs []str
 		fmt.Fprintln(c.Stderr, "undid the failed deployment first, so that a rollback skips it")
 	}
 	// This has no --timeout, because copying to other nodes may take longer.
-	done, err := command.Guarded(c, func(ctx context.Context) (api.Published, error) {
+	done, err := c.Guarded(func(ctx context.Context) (api.Published, error) {
 		m := newMeter(c.Program, "copying to other nodes:", len(content), 0)
 		defer m.done()
 		return c.API.DeployApp(ctx, app, content, m.set)
@@ -63,7 +63,7 @@ func DeployDir(c *command.Call, dir, app string, describe func(files, dirs []str
 
 // planApp lists the files and directories that a deployment of dir includes.
 func planApp(c *command.Call, dir, app string) (none uploadPlan, dirs []string, _ error) {
-	l, err := command.InvokeWith(c, c.API.Library, api.AppsLibrary)
+	l, err := c.InvokeWith(c.API.Library, api.AppsLibrary)
 	if err == nil {
 		l, err = awaitFolders(c, l) // The library may just have been created.
 	}
@@ -98,7 +98,7 @@ func warnOfLeftSecrets(c *command.Call, from location) {
 		return
 	}
 
-	secrets, _ := command.ListAll(c, command.WithFilter(c.API.AppSecrets, from.path)) // An error only costs the warning.
+	secrets, _ := c.ListAll(command.WithFilter(c.API.AppSecrets, from.path)) // An error only costs the warning.
 	if n := len(secrets.Items); n > 0 {
 		c.Warn("the name %s keeps its %s, so set them for the new name too; usher secret list --app %s lists them",
 			from.path, output.Plural(n, "secret"), output.ShellQuote(from.path))

@@ -152,7 +152,7 @@ func warnOfUnpublished(c *command.Call, l api.Library) []string {
 	if l.Mode != fsm.ModeFolder {
 		return nil
 	}
-	paths, err := command.InvokeWith(c, c.API.UnpublishedFiles, l.Name)
+	paths, err := c.InvokeWith(c.API.UnpublishedFiles, l.Name)
 	if err != nil || len(paths.Missing) > 0 {
 		fmt.Fprintln(c.Stderr, "warning: not all nodes could be checked for unpublished changes; see usher library status "+l.Name)
 	}
@@ -214,7 +214,7 @@ const listTries = 10
 // consistentListing returns a consistent listing of a library's files: it never reflects only part of an atomic change.
 func consistentListing(c *command.Call, name string, opts ...api.Option) (api.Library, []api.File, error) {
 	for range listTries {
-		before, err := command.InvokeWith(c, c.API.Library, name)
+		before, err := c.InvokeWith(c.API.Library, name)
 		if err != nil {
 			return before, nil, err
 		}
@@ -228,7 +228,7 @@ func consistentListing(c *command.Call, name string, opts ...api.Option) (api.Li
 			return before, nil, command.NewFailure(command.ExitNoQuorum, errors.New("no quorum has confirmed the files of library "+name),
 				"try again when usher status shows a quorum; nothing was changed")
 		}
-		if after, err := command.InvokeWith(c, c.API.Library, name); err != nil || after.Latest == before.Latest {
+		if after, err := c.InvokeWith(c.API.Library, name); err != nil || after.Latest == before.Latest {
 			return after, files.Items, err
 		}
 	}

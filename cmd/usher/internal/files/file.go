@@ -109,7 +109,7 @@ func fileList(c *command.Call) error {
 	if c.CLI.Bool("folders") {
 		return folderList(c, library, prefix)
 	}
-	l, err := command.ListAll(c, func(ctx context.Context, opts ...api.Option) (api.List[api.File], error) {
+	l, err := c.ListAll(func(ctx context.Context, opts ...api.Option) (api.List[api.File], error) {
 		if opts = append(opts, api.Below(prefix)); c.CLI.Bool("deleted") {
 			opts = append(opts, api.WithDeleted())
 		}
@@ -135,7 +135,7 @@ func folderList(c *command.Call, library, folder string) error {
 		}
 		return c.API.Browse(ctx, library, folder, append(opts, api.Sort("name"))...)
 	}
-	return command.PrintList(c, list, []string{"FILE OR FOLDER", "FILES", "SIZE", "PUBLISHED", "BY"}, func(e api.Entry) []string {
+	return c.PrintList(list, []string{"FILE OR FOLDER", "FILES", "SIZE", "PUBLISHED", "BY"}, func(e api.Entry) []string {
 		return []string{e.Path, strconv.Itoa(e.Files), sizeOf(api.File{Size: e.Size, Deleted: e.Deleted}), output.Time(e.At), e.By}
 	})
 }
@@ -165,7 +165,7 @@ func fileHistory(c *command.Call) error {
 	if p.path == "" {
 		return command.Usage("write it like "+p.library+"/sales.qvw", "specify a file in library %s", p.library)
 	}
-	all, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) {
+	all, err := c.Request(func(ctx context.Context) (api.FileVersions, error) {
 		return c.API.FileVersions(ctx, p.library, p.path)
 	})
 	if err != nil {
@@ -306,7 +306,7 @@ func printPublished(o *output.Printer, out changeResult) {
 
 // changeFiles applies changes atomically, and shows the progress of their replication.
 func changeFiles(c *command.Call, library string, changes []api.FileChange) (api.Published, error) {
-	done, err := command.Guarded(c, func(ctx context.Context) (api.Published, error) {
+	done, err := c.Guarded(func(ctx context.Context) (api.Published, error) {
 		m := newMeter(c.Program, "copying to other nodes:", len(changes), 0)
 		defer m.done()
 		return c.API.ChangeFiles(ctx, library, changes, m.set)

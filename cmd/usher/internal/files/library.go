@@ -209,7 +209,7 @@ func librarySet(c *command.Call) error {
 }
 
 func libraryList(c *command.Call) error {
-	return command.PrintList(c, c.API.Libraries, []string{"LIBRARY", "FILES", "SIZE", "COMPLETE COPIES"}, func(l api.Library) []string {
+	return c.PrintList(c.API.Libraries, []string{"LIBRARY", "FILES", "SIZE", "COMPLETE COPIES"}, func(l api.Library) []string {
 		complete := 0
 		for _, n := range l.Carriers {
 			if n.Complete {
@@ -316,7 +316,7 @@ func libraryStatusRun(c *command.Call) error {
 		return err
 	}
 	s := libraryStatus{Library: l}
-	here, err := command.InvokeWith(c, c.API.FileFolder, l.Name)
+	here, err := c.InvokeWith(c.API.FileFolder, l.Name)
 	switch {
 	case err == nil:
 		s.Here = &here
@@ -330,7 +330,7 @@ func libraryStatusRun(c *command.Call) error {
 		}
 		s.Missing = &m
 	}
-	if held, err := command.InvokeWith(c, c.API.HeldFiles, l.Name); err == nil { // The status is useful without them.
+	if held, err := c.InvokeWith(c.API.HeldFiles, l.Name); err == nil { // The status is useful without them.
 		s.Held = held.Items
 	}
 	for _, f := range s.Held {
@@ -441,7 +441,7 @@ func printLibraryFolder(o *output.Printer, f api.LibraryFolder) {
 func libraryConfirm(c *command.Call) error {
 	name := c.Arg(0)
 	getFolder := func(ctx context.Context) (api.LibraryFolder, error) { return c.API.FileFolder(ctx, name) }
-	f, err := command.Request(c, getFolder)
+	f, err := c.Request(getFolder)
 	if err != nil {
 		return err
 	}
@@ -478,7 +478,7 @@ func libraryConfirm(c *command.Call) error {
 		done = fmt.Sprintf("deleting %s of library %s on all nodes", output.Plural(f.Gone, "file"), name)
 	}
 	for range int(foldersWait / time.Second) {
-		if f, err = command.Request(c, getFolder); err != nil {
+		if f, err = c.Request(getFolder); err != nil {
 			return err
 		}
 		if f.Problem == "" {
@@ -503,7 +503,7 @@ func libraryClean(c *command.Call) error {
 		return err
 	}
 	clean := func(dry bool) (api.Cleaned, error) {
-		return command.Request(c, func(ctx context.Context) (api.Cleaned, error) {
+		return c.Request(func(ctx context.Context) (api.Cleaned, error) {
 			return c.API.CleanLibrary(ctx, name, api.CleanSpec{Older: api.Duration(age), Dry: dry})
 		})
 	}

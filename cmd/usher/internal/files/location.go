@@ -141,7 +141,7 @@ func findVersion(c *command.Call, whole, text, revision string) (selection, erro
 			return f, err
 		}
 	}
-	all, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) {
+	all, err := c.Request(func(ctx context.Context) (api.FileVersions, error) {
 		return c.API.FileVersions(ctx, p.library, p.path)
 	})
 	if err != nil {
@@ -158,7 +158,7 @@ func findVersion(c *command.Call, whole, text, revision string) (selection, erro
 
 // findCurrent looks up the current files at p. Finding none is not an error.
 func findCurrent(c *command.Call, p location) (selection, error) {
-	l, err := command.ListAll(c, func(ctx context.Context, opts ...api.Option) (api.List[api.File], error) {
+	l, err := c.ListAll(func(ctx context.Context, opts ...api.Option) (api.List[api.File], error) {
 		return c.API.Files(ctx, p.library, append(opts, api.Below(p.path))...)
 	})
 	f := selection{location: p, folder: p.path == ""}
@@ -188,7 +188,7 @@ func notFoundError(c *command.Call, p location) error {
 	if p.path == "" {
 		return command.Failed("put files into it with usher file put FILE "+p.library+"/", "library %s is empty", p.library)
 	}
-	all, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) {
+	all, err := c.Request(func(ctx context.Context) (api.FileVersions, error) {
 		return c.API.FileVersions(ctx, p.library, p.path)
 	})
 	if err != nil {

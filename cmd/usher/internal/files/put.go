@@ -93,7 +93,7 @@ func filePut(c *command.Call) error {
 	if err := existing.accepts(info.IsDir()); err != nil {
 		return err
 	}
-	l, err := command.InvokeWith(c, c.API.Library, to.library)
+	l, err := c.InvokeWith(c.API.Library, to.library)
 	if err != nil && !command.IsCode(err, api.CodeDenied) { // a token that is limited to certain files may not read the library's settings
 		return err
 	}
@@ -151,8 +151,7 @@ func Unreadable(err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		next = "run the command as a user who can read it"
 	}
-	var at *fs.PathError
-	if errors.As(err, &at) {
+	if at, ok := errors.AsType[*fs.PathError](err); ok {
 		return command.Failed(next, "read %s: %w", at.Path, at.Err)
 	}
 	return command.Failed(next, "%w", err)

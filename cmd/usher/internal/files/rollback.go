@@ -52,7 +52,7 @@ func restoreAt(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	then, err := command.ListAll(c, func(ctx context.Context, opts ...api.Option) (api.List[api.File], error) {
+	then, err := c.ListAll(func(ctx context.Context, opts ...api.Option) (api.List[api.File], error) {
 		return c.API.Files(ctx, p.library, append(opts, api.Below(p.path), api.AsOf(at))...)
 	})
 	if err != nil {
@@ -71,7 +71,7 @@ func restoreAt(c *command.Call) error {
 		case len(gone) >= MaxListed: // Each history costs a request.
 			gone = append(gone, f.Path)
 		default:
-			history, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) {
+			history, err := c.Request(func(ctx context.Context) (api.FileVersions, error) {
 				return c.API.FileVersions(ctx, p.library, f.Path)
 			})
 			if err != nil {

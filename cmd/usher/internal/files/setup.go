@@ -94,7 +94,7 @@ func libraryAddPreset(c *command.Call, preset, prefix string) error {
 	if err != nil {
 		return err
 	}
-	there, err := command.ListAll(c, c.API.Libraries)
+	there, err := c.ListAll(c.API.Libraries)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func libraryAddPreset(c *command.Call, preset, prefix string) error {
 	for _, p := range all {
 		l := old[p.name]
 		if l == nil {
-			made, err := command.Request(c, func(ctx context.Context) (api.Library, error) {
+			made, err := c.Request(func(ctx context.Context) (api.Library, error) {
 				return c.API.PutLibrary(ctx, p.name, p.spec, api.IfAbsent())
 			})
 			if err != nil {

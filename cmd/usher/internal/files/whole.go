@@ -48,7 +48,7 @@ func AwaitChanges(c *command.Call, libraries []api.Library) (map[string]Pending,
 
 // recheck returns what is left of the changes from before a time.
 func (p Pending) recheck(c *command.Call, library string, since time.Time) Pending {
-	now, err := command.InvokeWith(c, c.API.UnpublishedFiles, library)
+	now, err := c.InvokeWith(c.API.UnpublishedFiles, library)
 	switch checked := err == nil && len(now.Missing) == 0; {
 	case !p.Checked:
 		return Pending{now.Items, checked}
@@ -62,7 +62,7 @@ func (p Pending) recheck(c *command.Call, library string, since time.Time) Pendi
 
 // hasVersionSince reports whether a file's current version was written after a time. A busy file has unpublished changes at any moment.
 func hasVersionSince(c *command.Call, library, path string, since time.Time) bool {
-	all, err := command.Request(c, func(ctx context.Context) (api.FileVersions, error) { return c.API.FileVersions(ctx, library, path) })
+	all, err := c.Request(func(ctx context.Context) (api.FileVersions, error) { return c.API.FileVersions(ctx, library, path) })
 	return err == nil && len(all.Items) > 0 && all.Items[0].Changed.After(since)
 }
 

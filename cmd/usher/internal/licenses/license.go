@@ -108,7 +108,7 @@ func licenseCheck(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	a, err := command.InvokeWith(c, c.API.CheckLicense, s)
+	a, err := c.InvokeWith(c.API.CheckLicense, s)
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func licenseApply(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	check, err := command.InvokeWith(c, c.API.CheckLicense, s)
+	check, err := c.InvokeWith(c.API.CheckLicense, s)
 	if err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ func licenseApply(c *command.Call) error {
 		if check.Etag != "" {
 			based = api.IfMatch(check.Etag)
 		}
-		a, err = command.InvokeWith(c, c.API.ApplyLicense, s, based)
+		a, err = c.InvokeWith(c.API.ApplyLicense, s, based)
 		if err != nil {
 			return err
 		}
@@ -201,7 +201,7 @@ func printNotes(o *output.Printer, notes []string) {
 }
 
 func licenseRemove(c *command.Call) error {
-	l, err := command.Invoke(c, c.API.License)
+	l, err := c.Invoke(c.API.License)
 	if err != nil {
 		return err
 	}
@@ -209,11 +209,11 @@ func licenseRemove(c *command.Call) error {
 		return command.Failed("", "there is no license")
 	}
 
-	_, _ = command.Invoke(c, c.API.RemoveLicense, api.Preview()) // The removal itself reports any error.
+	_, _ = c.Invoke(c.API.RemoveLicense, api.Preview()) // The removal itself reports any error.
 	if err := c.Confirm("remove the license%s, applied %s by %s", serial(l.Serial), c.RelativeTime(l.At), l.By); err != nil {
 		return err
 	}
-	l, err = command.Invoke(c, c.API.RemoveLicense, api.IfMatch(l.Etag))
+	l, err = c.Invoke(c.API.RemoveLicense, api.IfMatch(l.Etag))
 	if err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func serial(s string) string {
 }
 
 func licenseExport(c *command.Call) error {
-	f, err := command.Invoke(c, c.API.LicenseFile)
+	f, err := c.Invoke(c.API.LicenseFile)
 	if err != nil {
 		return err
 	}
@@ -266,7 +266,7 @@ func readLicense(ctx context.Context, p *command.Program, path string) ([]byte, 
 }
 
 func licenseShow(c *command.Call) error {
-	l, err := command.Invoke(c, c.API.License)
+	l, err := c.Invoke(c.API.License)
 	if err != nil {
 		return err
 	}
@@ -294,7 +294,7 @@ const noLicense = "none"
 
 // currentUse counts sessions and users, to help choose a license.
 func currentUse(c *command.Call) (string, error) {
-	l, err := command.ListAll(c, command.WithFilter(c.API.Sessions, api.SessionFilter{}))
+	l, err := c.ListAll(command.WithFilter(c.API.Sessions, api.SessionFilter{}))
 	if err != nil {
 		return "", err
 	}
@@ -360,7 +360,7 @@ func formatMinute(t time.Time) string {
 }
 
 func licenseHistory(c *command.Call) error {
-	l, err := command.NewestItems(c, c.CLI.Int("limit"), c.API.LicenseHistory)
+	l, err := c.NewestItems(c.CLI.Int("limit"), c.API.LicenseHistory)
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ func seatAssignList(c *command.Call, path string) error {
 		return command.Failed("write one name on each line; no seat was assigned", "%s: %w", path, err)
 	}
 
-	done, err := command.Request(c, func(ctx context.Context) (api.AssignedSeats, error) {
+	done, err := c.Request(func(ctx context.Context) (api.AssignedSeats, error) {
 		return c.API.AssignSeats(ctx, api.SeatHolders{Users: users, Document: c.CLI.String("document")})
 	})
 	if err != nil {

@@ -82,7 +82,7 @@ func listSeats(c *command.Call, returning bool) error {
 		User: c.CLI.String("user"), Kind: c.CLI.String("kind"), Node: c.CLI.String("node"), Document: c.CLI.String("document"),
 		Returning: returning,
 	}
-	l, err := command.ListAll(c, command.WithFilter(c.API.Seats, f))
+	l, err := c.ListAll(command.WithFilter(c.API.Seats, f))
 	if err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func groupArg(c *command.Call) (string, error) {
 }
 
 func seatAssignGroup(c *command.Call, group string) error {
-	g, err := command.InvokeWith(c, c.API.PutSeatGroup, group)
+	g, err := c.InvokeWith(c.API.PutSeatGroup, group)
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func seatAssignGroup(c *command.Call, group string) error {
 }
 
 func seatReleaseGroup(c *command.Call, group string) error {
-	all, err := command.ListAll(c, c.API.SeatGroups)
+	all, err := c.ListAll(c.API.SeatGroups)
 	if err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func seatReleaseGroup(c *command.Call, group string) error {
 			return err
 		}
 	}
-	g, err := command.InvokeWith(c, c.API.RemoveSeatGroup, group)
+	g, err := c.InvokeWith(c.API.RemoveSeatGroup, group)
 	if err != nil {
 		return command.WithNextStep(err, api.CodeNotFound, "usher license groups lists the groups")
 	}
@@ -186,7 +186,7 @@ func seatReleaseGroup(c *command.Call, group string) error {
 }
 
 func seatGroups(c *command.Call) error {
-	return command.PrintList(c, c.API.SeatGroups, []string{"GROUP", "SEATS", "IN USE", "ASSIGNED", "BY"}, func(g api.SeatGroup) []string {
+	return c.PrintList(c.API.SeatGroups, []string{"GROUP", "SEATS", "IN USE", "ASSIGNED", "BY"}, func(g api.SeatGroup) []string {
 		return []string{g.Group, strconv.Itoa(g.Users), strconv.Itoa(g.InUse), c.RelativeTime(g.At), g.By}
 	})
 }
@@ -204,7 +204,7 @@ func seatAssign(c *command.Call) error {
 	case c.Arg(0) == "":
 		return command.Usage("usher license assign USER, --file FILE or --group GROUP", "specify who gets the seat")
 	}
-	s, err := command.Request(c, func(ctx context.Context) (api.Seat, error) {
+	s, err := c.Request(func(ctx context.Context) (api.Seat, error) {
 		return c.API.AssignSeat(ctx, api.SeatSpec{User: c.Arg(0), Document: c.CLI.String("document")})
 	})
 	if err != nil {
@@ -243,7 +243,7 @@ func seatRelease(c *command.Call) error {
 		return command.Usage("usher license seats shows who has seats",
 			"specify the USER whose seat to release, or use --document with --deleted")
 	}
-	s, err := command.Request(c, func(ctx context.Context) (api.Seat, error) { return c.API.ReleaseSeat(ctx, user, document) })
+	s, err := c.Request(func(ctx context.Context) (api.Seat, error) { return c.API.ReleaseSeat(ctx, user, document) })
 	if err != nil {
 		return command.WithNextStep(err, api.Code(fsm.CodeState), "usher license quarantine shows when the seat becomes free")
 	}
@@ -261,7 +261,7 @@ func seatRelease(c *command.Call) error {
 }
 
 func turnedAway(c *command.Call) error {
-	l, err := command.Invoke(c, c.API.TurnedAway)
+	l, err := c.Invoke(c.API.TurnedAway)
 	if err != nil {
 		return err
 	}
@@ -278,7 +278,7 @@ func turnedAway(c *command.Call) error {
 }
 
 func seatDays(c *command.Call) error {
-	l, err := command.Invoke(c, c.API.SeatDays)
+	l, err := c.Invoke(c.API.SeatDays)
 	if err != nil {
 		return err
 	}

@@ -53,8 +53,7 @@ func NodeConfig(p *command.Program, c *cli.Context) (config.Config, error) {
 }
 
 func configFileError(err error) error {
-	var problems config.Problems
-	if errors.As(err, &problems) {
+	if _, ok := errors.AsType[config.Problems](err); ok {
 		return err
 	}
 	return command.Permanent("specify a readable file with --config, or omit the flag", "%w", err)
@@ -106,8 +105,7 @@ func validateRun(p *command.Program, c *cli.Context) error {
 		if other := otherFile(path); other != nil {
 			return other
 		}
-		var unread *fs.PathError
-		if errors.As(err, &unread) {
+		if unread, ok := errors.AsType[*fs.PathError](err); ok {
 			return command.Permanent("specify a readable file", "%w", unread)
 		}
 		return err

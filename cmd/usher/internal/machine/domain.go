@@ -88,7 +88,7 @@ func (s *starter) setUpDomain(c *cli.Context) error {
 		}
 		existing = append(existing, part.name)
 	}
-	a, _ := command.InvokeWith(call, client.Application, appsEngine) // An error only costs the warnings.
+	a, _ := call.InvokeWith(client.Application, appsEngine) // An error only costs the warnings.
 	for _, problem := range a.HostProblems {
 		call.Warn("%s", problem)
 	}
@@ -96,13 +96,13 @@ func (s *starter) setUpDomain(c *cli.Context) error {
 }
 
 func (d *domain) createRoot(c *command.Call) error {
-	ca, err := command.InvokeWith(c, c.API.CreatePrivateCA, d.name)
+	ca, err := c.InvokeWith(c.API.CreatePrivateCA, d.name)
 	d.fingerprint = ca.Root.Fingerprint
 	return err
 }
 
 func createAppsLibrary(c *command.Call) error {
-	_, err := command.Request(c, func(ctx context.Context) (api.Library, error) {
+	_, err := c.Request(func(ctx context.Context) (api.Library, error) {
 		return c.API.PutLibrary(ctx, api.AppsLibrary, api.LibrarySpec{}, api.IfAbsent())
 	})
 	return err
@@ -115,14 +115,14 @@ func (d *domain) createApplication(c *command.Call) error {
 	spec := api.ApplicationSpec{Hosts: []string{d.appsHost}, Engines: []string{appsEngine}, Settings: presets.All()[appsEngine]}
 	presets.Move(api.ApplicationSpec{}, &spec, appsEngine)
 	spec.Settings = applications.WithHTTPS(spec.Settings)
-	_, err := command.Request(c, func(ctx context.Context) (api.Application, error) {
+	_, err := c.Request(func(ctx context.Context) (api.Application, error) {
 		return c.API.PutApplication(ctx, appsEngine, spec, api.IfAbsent())
 	})
 	return err
 }
 
 func (d *domain) serveConsole(c *command.Call) error {
-	_, err := command.Request(c, func(ctx context.Context) (api.Setting, error) {
+	_, err := c.Request(func(ctx context.Context) (api.Setting, error) {
 		return c.API.SetSetting(ctx, string(fsm.APIHost), d.adminHost)
 	})
 	return err

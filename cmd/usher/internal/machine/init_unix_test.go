@@ -38,9 +38,8 @@ func TestAdminTokenBelongsToTheDataDirectorysOwner(t *testing.T) {
 	const user = 65534
 	dir := t.TempDir()
 	testkit.OK(t, os.Chown(dir, user, user))
-	if _, err := saveAdminToken(dir, "usht_admin"); err != nil {
-		t.Fatal(err)
-	}
+	_, err := saveAdminToken(dir, "usht_admin")
+	testkit.OK(t, err)
 	info, err := os.Stat(filepath.Join(dir, datadir.AdminToken))
 	testkit.OK(t, err)
 	if uid := info.Sys().(*syscall.Stat_t).Uid; uid != user || info.Mode().Perm() != 0o600 {

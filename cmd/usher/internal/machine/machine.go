@@ -238,8 +238,8 @@ func IsPermanent(err error) bool { return errors.Is(err, config.ErrPermanent) }
 
 // portForbidden reports whether err means that this user may not listen on a TCP port.
 func portForbidden(err error) bool {
-	var op *net.OpError
-	return errors.As(err, &op) && op.Op == "listen" && strings.HasPrefix(op.Net, "tcp") && errors.Is(err, fs.ErrPermission)
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "listen" && strings.HasPrefix(op.Net, "tcp") && errors.Is(err, fs.ErrPermission)
 }
 
 // IsLocked reports whether err means that a running agent has locked the data directory.

@@ -303,9 +303,8 @@ func TestStoppedEngineClosesIdleConnections(t *testing.T) {
 	conn, err := net.Dial("tcp", addr)
 	testkit.OK(t, err)
 	defer conn.Close()
-	if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: engine\r\n\r\n"); err != nil {
-		t.Fatal(err)
-	}
+	_, err = io.WriteString(conn, "GET / HTTP/1.1\r\nHost: engine\r\n\r\n")
+	testkit.OK(t, err)
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	testkit.OK(t, err)
 	_ = resp.Body.Close()

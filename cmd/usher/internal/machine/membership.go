@@ -216,11 +216,11 @@ func (h *Host) joinTokenCreate(c *command.Call) error {
 	if spec.Replace != "" {
 		c.AnnounceReplacement(spec.Replace)
 	}
-	t, err := command.InvokeWith(c, c.API.CreateJoinToken, spec)
+	t, err := c.InvokeWith(c.API.CreateJoinToken, spec)
 	if err != nil {
 		return err
 	}
-	return command.EmitToken(c, t, t.ID, c.API.RevokeJoinToken, func(o *output.Printer) {
+	return c.EmitToken(t, t.ID, c.API.RevokeJoinToken, func(o *output.Printer) {
 		o.Line("%s", t.Token)
 		if c.CLI.Bool("quiet") {
 			return
@@ -254,7 +254,7 @@ func joinWords(contacts []string, service bool) string {
 }
 
 func joinTokenList(c *command.Call) error {
-	return command.PrintList(c, c.API.JoinTokens, []string{"ID", "STATE", "USED", "EXPIRES", "REPLACES", "BY", "MADE"},
+	return c.PrintList(c.API.JoinTokens, []string{"ID", "STATE", "USED", "EXPIRES", "REPLACES", "BY", "MADE"},
 		func(t api.JoinToken) []string {
 			return []string{
 				t.ID, strings.ReplaceAll(t.State, "_", " "), fmt.Sprintf("%d of %d", t.Used, t.Uses), c.RelativeTime(t.Expires), t.Replace,
@@ -264,7 +264,7 @@ func joinTokenList(c *command.Call) error {
 }
 
 func joinTokenRevoke(c *command.Call) error {
-	t, err := command.InvokeWith(c, c.API.RevokeJoinToken, c.Arg(0))
+	t, err := c.InvokeWith(c.API.RevokeJoinToken, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -302,7 +302,7 @@ func (h *Host) leave(c *command.Call) error {
 		return err
 	}
 	purge := c.CLI.Bool("purge")
-	s, err := command.Invoke(c, c.API.Status, api.Stale())
+	s, err := c.Invoke(c.API.Status, api.Stale())
 	switch {
 	case purge && errors.Is(err, api.ErrUnreachable):
 		return h.purgeOnly(c, cfg)

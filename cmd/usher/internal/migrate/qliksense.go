@@ -113,28 +113,28 @@ func senseState(c *command.Call) (qliksense.State, error) {
 	if err := mustBeAdmin(c); err != nil {
 		return s, err
 	}
-	nodes, err := command.ListAll(c, c.API.Nodes)
+	nodes, err := c.ListAll(c.API.Nodes)
 	if err != nil {
 		return s, err
 	}
 	for _, n := range nodes.Items {
 		s.Nodes = append(s.Nodes, qliksense.Node{Name: n.Name, Addresses: []string{n.ClusterAddr, n.Door, n.PublicName}})
 	}
-	applications, err := command.ListAll(c, c.API.Applications)
+	applications, err := c.ListAll(c.API.Applications)
 	if err != nil {
 		return s, err
 	}
 	for _, a := range applications.Items {
 		s.Applications[a.Name] = a.ApplicationSpec
 	}
-	all, err := command.ListAll(c, c.API.Rules)
+	all, err := c.ListAll(c.API.Rules)
 	if err != nil {
 		return s, err
 	}
 	for _, r := range all.Items {
 		s.Rules[r.Name] = api.RuleSpec{Resource: r.Resource, Condition: r.Condition}
 	}
-	providers, err := command.ListAll(c, c.API.Providers)
+	providers, err := c.ListAll(c.API.Providers)
 	if err != nil {
 		return s, err
 	}

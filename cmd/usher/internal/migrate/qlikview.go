@@ -125,7 +125,7 @@ func readQlikView(c *command.Call, path string) (qlikview.Cluster, []qlikview.Va
 
 // mustBeAdmin returns an error unless the caller is an admin, so that an import does not fail halfway for lack of permission.
 func mustBeAdmin(c *command.Call) error {
-	who, err := command.Invoke(c, c.API.Whoami)
+	who, err := c.Invoke(c.API.Whoami)
 	if err != nil {
 		return err
 	}
@@ -142,15 +142,15 @@ func importState(c *command.Call, users bool) (qlikview.State, error) {
 	if err := mustBeAdmin(c); err != nil {
 		return s, err
 	}
-	row, err := command.Invoke(c, c.API.Cluster)
+	row, err := c.Invoke(c.API.Cluster)
 	if err != nil {
 		return s, err
 	}
-	strategy, err := command.InvokeWith(c, c.API.Setting, qlikview.StrategyKey)
+	strategy, err := c.InvokeWith(c.API.Setting, qlikview.StrategyKey)
 	if err != nil {
 		return s, err
 	}
-	ignoreCase, err := command.InvokeWith(c, c.API.Setting, qlikview.IgnoreCaseKey)
+	ignoreCase, err := c.InvokeWith(c.API.Setting, qlikview.IgnoreCaseKey)
 	if err != nil {
 		return s, err
 	}
@@ -160,14 +160,14 @@ func importState(c *command.Call, users bool) (qlikview.State, error) {
 			key string
 			to  *string
 		}{{qlikview.UserSourceKey, &s.UserSource}, {qlikview.UserHeaderKey, &s.UserHeader}} {
-			known, err := command.InvokeWith(c, c.API.Setting, one.key)
+			known, err := c.InvokeWith(c.API.Setting, one.key)
 			if err != nil {
 				return s, err
 			}
 			*one.to = known.Value
 		}
 	}
-	nodes, err := command.ListAll(c, c.API.Nodes)
+	nodes, err := c.ListAll(c.API.Nodes)
 	if err != nil {
 		return s, err
 	}
@@ -337,7 +337,7 @@ func adviseShares(c *command.Call, all []qlikview.Share) error {
 	if len(all) == 0 {
 		return nil
 	}
-	l, err := command.ListAll(c, c.API.Libraries)
+	l, err := c.ListAll(c.API.Libraries)
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func planTasks(c *command.Call, tasks []tasklist.Task) ([]tasklist.Change, []tas
 	if err != nil {
 		return nil, nil, err
 	}
-	existing, err := command.ListAll(c, c.API.Tasks)
+	existing, err := c.ListAll(c.API.Tasks)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -45,7 +45,7 @@ func planTasks(c *command.Call, tasks []tasklist.Task) ([]tasklist.Change, []tas
 // taskEngine returns the engine name for imported tasks. Without one, a task would never run on an application's engine.
 func taskEngine(c *command.Call) (string, error) {
 	const next = "give the name that the Qlik engines have in the nodes' usher.yaml"
-	nodes, err := command.ListAll(c, c.API.Nodes)
+	nodes, err := c.ListAll(c.API.Nodes)
 	if err != nil {
 		return "", err
 	}

@@ -49,9 +49,8 @@ func TestInterruptedImportStillCreatesTasksPaused(t *testing.T) {
 		want, _ := planChain(t, nil)
 		interrupted := want[0]
 		interrupted.Triggers = []string{tasklist.NoTrigger}
-		if _, err := client.PutTask(t.Context(), interrupted.Name, interrupted.TaskSpec); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.PutTask(t.Context(), interrupted.Name, interrupted.TaskSpec)
+		testkit.OK(t, err)
 		changes, _ := planChain(t, stored())
 		for _, ch := range changes {
 			testkit.OK(t, createPaused(t.Context(), client, ch))

@@ -55,7 +55,7 @@ func catalogueCommand(p *command.Program) *cli.Command {
 }
 
 func catalogueList(c *command.Call) error {
-	return command.PrintList(c, c.API.Catalogue, []string{"DOCUMENT", "TITLE", "CATEGORY", "PICTURE", "SHOWN"},
+	return c.PrintList(c.API.Catalogue, []string{"DOCUMENT", "TITLE", "CATEGORY", "PICTURE", "SHOWN"},
 		func(e api.CatalogueEntry) []string {
 			return []string{e.Document, e.Title, e.Category, pictureText(e), output.YesNo(!e.Hidden)}
 		})
@@ -72,7 +72,7 @@ func catalogueSet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	old, err := command.InvokeWith(c, c.API.CatalogueEntry, key)
+	old, err := c.InvokeWith(c.API.CatalogueEntry, key)
 	only := api.IfMatch(old.Etag)
 	switch {
 	case command.IsCode(err, api.CodeNotFound):
@@ -89,7 +89,7 @@ func catalogueSet(c *command.Call) error {
 		old.Hidden = c.CLI.Bool("hidden")
 	}
 	change.CatalogueSpec = old.CatalogueSpec
-	e, err := command.Request(c, func(ctx context.Context) (api.CatalogueEntry, error) {
+	e, err := c.Request(func(ctx context.Context) (api.CatalogueEntry, error) {
 		return c.API.PutCatalogueEntry(ctx, key, change, only)
 	})
 	if err != nil {
@@ -138,7 +138,7 @@ func catalogueImport(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	now, err := command.ListAll(c, c.API.Catalogue)
+	now, err := c.ListAll(c.API.Catalogue)
 	if err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func catalogueImport(c *command.Call) error {
 		return known && was == e.CatalogueSpec
 	})
 	for i, e := range all.Items {
-		_, err := command.Request(c, func(ctx context.Context) (api.CatalogueEntry, error) {
+		_, err := c.Request(func(ctx context.Context) (api.CatalogueEntry, error) {
 			return c.API.PutCatalogueEntry(ctx, e.Document, api.CatalogueChange{CatalogueSpec: e.CatalogueSpec})
 		})
 		if err != nil {
@@ -191,7 +191,7 @@ func catalogueRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	e, err := command.InvokeWith(c, c.API.CatalogueEntry, key)
+	e, err := c.InvokeWith(c.API.CatalogueEntry, key)
 	if err != nil {
 		return err
 	}

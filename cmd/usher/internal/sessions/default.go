@@ -12,7 +12,7 @@ import (
 
 // knownApplications returns the cluster's applications, or none if they cannot be read.
 func knownApplications(c *command.Call) grant.Applications {
-	all, _ := command.Invoke(c, c.API.ApplicationAccess)
+	all, _ := c.Invoke(c.API.ApplicationAccess)
 	return grant.ApplicationsIn(all.Items)
 }
 

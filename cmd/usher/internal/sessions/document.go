@@ -36,7 +36,7 @@ func documentCommand(p *command.Program) *cli.Command {
 }
 
 func documentList(c *command.Call) error {
-	l, err := command.ListAll(c, c.API.Documents)
+	l, err := c.ListAll(c.API.Documents)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func documentLog(c *command.Call) error {
 	if lines < 1 || lines > api.MaxPage {
 		return command.Usage("use --lines 1 to 1000", "--lines %d is out of range", lines)
 	}
-	l, err := command.Request(c, func(ctx context.Context) (api.List[api.DocumentLine], error) {
+	l, err := c.Request(func(ctx context.Context) (api.List[api.DocumentLine], error) {
 		return c.API.DocumentLog(ctx, c.Arg(0), api.Page(lines, ""))
 	})
 	if err != nil {
@@ -86,7 +86,7 @@ func documentLog(c *command.Call) error {
 }
 
 func documentShow(c *command.Call) error {
-	d, err := command.InvokeWith(c, c.API.Document, c.Arg(0))
+	d, err := c.InvokeWith(c.API.Document, c.Arg(0))
 	if err != nil {
 		return err
 	}

@@ -114,7 +114,7 @@ func ruleAdd(c *command.Call) error {
 		opts = append(opts, api.IfAbsent())
 	}
 	for _, name := range names {
-		r, err := command.Request(c, func(ctx context.Context) (api.Rule, error) {
+		r, err := c.Request(func(ctx context.Context) (api.Rule, error) {
 			return c.API.PutRule(ctx, name, spec, opts...)
 		})
 		switch {
@@ -128,7 +128,7 @@ func ruleAdd(c *command.Call) error {
 }
 
 func ruleList(c *command.Call) error {
-	l, err := command.ListAll(c, c.API.Rules)
+	l, err := c.ListAll(c.API.Rules)
 	if err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func ruleList(c *command.Call) error {
 }
 
 func ruleShow(c *command.Call) error {
-	r, err := command.InvokeWith(c, c.API.Rule, c.Arg(0))
+	r, err := c.InvokeWith(c.API.Rule, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func ruleTest(c *command.Call) error {
 	case t.InForce() && t.Action != api.RuleRuns:
 		return command.Usage("usher rule list shows the names", "specify the NAME of a rule, or --condition")
 	}
-	a, err := command.InvokeWith(c, c.API.TestRule, t)
+	a, err := c.InvokeWith(c.API.TestRule, t)
 	if err != nil {
 		return err
 	}
@@ -233,7 +233,7 @@ func ruleTestPrint(o *output.Printer, t api.RuleTest, a api.RuleTested) {
 }
 
 func ruleRemove(c *command.Call) error {
-	r, err := command.InvokeWith(c, c.API.Rule, c.Arg(0))
+	r, err := c.InvokeWith(c.API.Rule, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -277,7 +277,7 @@ func routeExplain(c *command.Call) error {
 		}
 		session = id
 	}
-	r, err := command.Request(c, func(ctx context.Context) (api.Route, error) {
+	r, err := c.Request(func(ctx context.Context) (api.Route, error) {
 		return c.API.ExplainRoute(ctx, routeQuery(c), session, api.AtHost(c.CLI.String("host")),
 			api.InGroups(c.CLI.StringSlice("group")...))
 	})

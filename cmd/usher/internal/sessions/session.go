@@ -67,7 +67,7 @@ func sessionList(c *command.Call) error {
 		Node: c.CLI.String("node"), Engine: c.CLI.String("engine"), Document: c.CLI.String("document"), User: c.CLI.String("user"),
 		Application: c.CLI.String("application"),
 	}
-	l, err := command.ListAll(c, command.WithSearch(c, command.WithFilter(c.API.Sessions, f)))
+	l, err := c.ListAll(c.WithSearch(command.WithFilter(c.API.Sessions, f)))
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func checkEngine(c *command.Call, name string, l api.List[api.Session]) error {
 	if name == "" || len(l.Items) > 0 {
 		return nil
 	}
-	engines, err := command.ListAll(c, c.API.Engines)
+	engines, err := c.ListAll(c.API.Engines)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func sessionShow(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	s, err := command.InvokeWith(c, c.API.Session, id)
+	s, err := c.InvokeWith(c.API.Session, id)
 	if err != nil {
 		return err
 	}
@@ -220,7 +220,7 @@ func sessionClose(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if s, err := command.InvokeWith(c, c.API.Session, id); err == nil { // Closing the session reports any error too.
+	if s, err := c.InvokeWith(c.API.Session, id); err == nil { // Closing the session reports any error too.
 		c.AnnounceEndingOf([]api.Session{s}, false)
 	}
 	err = c.Do(func(ctx context.Context) error { return c.API.CloseSession(ctx, id) })
@@ -236,7 +236,7 @@ func sessionMove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	s, err := command.InvokeWith(c, c.API.Session, id)
+	s, err := c.InvokeWith(c.API.Session, id)
 	if err != nil {
 		return err
 	}
@@ -256,7 +256,7 @@ func sessionMove(c *command.Call) error {
 		output.Plural(s.InFlight, "request"), effect); err != nil {
 		return err
 	}
-	m, err := command.Request(c, func(ctx context.Context) (api.MovedSession, error) {
+	m, err := c.Request(func(ctx context.Context) (api.MovedSession, error) {
 		return c.API.MoveSession(ctx, id, api.SessionMove{To: c.CLI.String("to"), From: s.Engine})
 	})
 	if err != nil {
@@ -284,13 +284,13 @@ func sessionID(c *command.Call, word string) (string, error) {
 	if len(word) == sessionDigits {
 		return word, nil
 	}
-	l, err := command.ListAll(c, command.WithFilter(c.API.Sessions, api.SessionFilter{}))
+	l, err := c.ListAll(command.WithFilter(c.API.Sessions, api.SessionFilter{}))
 	if err != nil {
 		return "", err
 	}
 	found := idsWithPrefix(l.Items, word)
 	if len(found) == 0 { // The list leaves out failed nodes, which may only be frozen.
-		nodes, _ := command.ListAll(c, command.AllowStale(c.API.Nodes))
+		nodes, _ := c.ListAll(command.AllowStale(c.API.Nodes))
 		for _, n := range nodes.Items {
 			if ref := (api.Ref{ID: n.ID, Name: n.Name}); n.Status == peer.StatusFailed && !slices.Contains(l.Missing, ref) {
 				l.Missing = append(l.Missing, ref)

@@ -82,7 +82,7 @@ func backUp(h *machine.Host, c *command.Call) error {
 		return command.Failed("wait until it has ended", "another backup is writing to %s", dir)
 	}
 
-	keep, err := command.InvokeWith(c, c.API.Setting, string(fsm.SnapshotKeep))
+	keep, err := c.InvokeWith(c.API.Setting, string(fsm.SnapshotKeep))
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func incomplete(problems []string, next string) error {
 
 // notScheduled refuses a directory in which a node saves its own backups. That node could not write to what this command creates.
 func notScheduled(h *machine.Host, c *command.Call, dir string) error {
-	nodes, err := command.ListAll(c, c.API.Nodes)
+	nodes, err := c.ListAll(c.API.Nodes)
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func notScheduled(h *machine.Host, c *command.Call, dir string) error {
 
 // saveAll saves a snapshot, and then the libraries as they were at its time.
 func saveAll(c *command.Call, dir string) (to snapshot.Manual, out backupResult, err error) {
-	libraries, err := command.ListAll(c, c.API.Libraries)
+	libraries, err := c.ListAll(c.API.Libraries)
 	if err != nil {
 		return to, out, err
 	}
@@ -139,7 +139,7 @@ func saveAll(c *command.Call, dir string) (to snapshot.Manual, out backupResult,
 	if out.Snapshot, err = inspect(file, nil, c.Now); err != nil {
 		return to, out, err
 	}
-	if libraries, err = command.ListAll(c, c.API.Libraries); err != nil { // One may have been added during the wait.
+	if libraries, err = c.ListAll(c.API.Libraries); err != nil { // One may have been added during the wait.
 		return to, out, err
 	}
 

@@ -42,7 +42,7 @@ type keyResult struct {
 }
 
 func keyShow(c *command.Call) error {
-	row, err := command.Invoke(c, c.API.Cluster)
+	row, err := c.Invoke(c.API.Cluster)
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func keyShow(c *command.Call) error {
 // keyRotate replaces the cluster's recovery key. It prints the new key before it sends the public half to the cluster, so no failure can
 // leave the cluster with a key that nobody has.
 func keyRotate(c *command.Call) error {
-	old, err := command.Invoke(c, c.API.Cluster)
+	old, err := c.Invoke(c.API.Cluster)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func keyRotate(c *command.Call) error {
 		return command.Failed("run the command again with a writable standard output", "the recovery key is unchanged: %w", err)
 	}
 	change := api.RecoveryKeyChange{PublicKey: key.Public(), Replaces: old.RecoveryKeyID}
-	if _, err := command.InvokeWith(c, c.API.RotateRecoveryKey, change); err != nil {
+	if _, err := c.InvokeWith(c.API.RotateRecoveryKey, change); err != nil {
 		return command.NewFailure(c.Explain(err).Code, fmt.Errorf("the cluster has not confirmed the new key %s: %w", out.ID, err),
 			"keep both keys; usher snapshot key show tells you which one is in use")
 	}

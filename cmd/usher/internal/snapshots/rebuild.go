@@ -179,7 +179,7 @@ func (r *rebuild) fillLibraries(ctx context.Context, all []snapshot.Stored) erro
 
 // origin returns the backup from which an earlier run has restored this node's cluster. The directory may have newer ones by now.
 func (r *rebuild) origin(c *command.Call, all []snapshot.Stored) (choice, error) {
-	libraries, err := command.ListAll(c, c.API.Libraries)
+	libraries, err := c.ListAll(c.API.Libraries)
 	if err != nil {
 		return choice{}, err
 	}
@@ -204,7 +204,7 @@ func awaitLibraries(c *command.Call, names []string, limit time.Duration, what s
 	var out []api.Library
 	began := c.Now()
 	err := c.PollUntil(func(g *command.Progress) (bool, error) {
-		all, err := command.ListAll(c, c.API.Libraries)
+		all, err := c.ListAll(c.API.Libraries)
 		out = slices.DeleteFunc(all.Items, func(l api.Library) bool { return !slices.Contains(names, l.Name) })
 
 		i := slices.IndexFunc(out, func(l api.Library) bool { return !slices.ContainsFunc(l.Carriers, ready) })

@@ -230,7 +230,7 @@ func applyChanges(c *command.Call, changes []change, settings map[string]string)
 		return err
 	}
 	if changes[0].apply == nil {
-		if _, err := command.InvokeWith(c, c.API.ImportSettings, api.Settings{Settings: settings, Reset: true}); err != nil {
+		if _, err := c.InvokeWith(c.API.ImportSettings, api.Settings{Settings: settings, Reset: true}); err != nil {
 			return err
 		}
 	}
@@ -248,7 +248,7 @@ func applyChanges(c *command.Call, changes []change, settings map[string]string)
 
 // sameCluster rejects a snapshot of another cluster, unless --foreign is set.
 func sameCluster(c *command.Call, s *snapshot.Snapshot) error {
-	st, err := command.Invoke(c, c.API.Status)
+	st, err := c.Invoke(c.API.Status)
 	if err != nil || st.Cluster.ID == s.Header.ClusterID || c.CLI.Bool("foreign") {
 		return err
 	}
@@ -266,11 +266,11 @@ func printChanges(o *output.Printer, all []change) {
 
 // differences compares a snapshot with the running cluster. It also returns the settings to import.
 func differences(c *command.Call, then fsm.View) (restoreOverResult, map[string]string, error) {
-	now, err := command.ListAll(c, c.API.Settings)
+	now, err := c.ListAll(c.API.Settings)
 	if err != nil {
 		return restoreOverResult{}, nil, err
 	}
-	tasks, err := command.ListAll(c, c.API.Tasks)
+	tasks, err := c.ListAll(c.API.Tasks)
 	if err != nil {
 		return restoreOverResult{}, nil, err
 	}
@@ -467,7 +467,7 @@ func omittedRows(c *command.Call, v fsm.View) ([]omission, error) {
 func differingRows[N, T any](c *command.Call, what string, list command.Lister[N], rows []T, ofNow func(N) (string, uint64),
 	ofThen func(T) (string, uint64),
 ) ([]omission, error) {
-	l, err := command.ListAll(c, list)
+	l, err := c.ListAll(list)
 	why, then := map[string]string{}, map[string]uint64{}
 	for _, row := range rows {
 		name, revision := ofThen(row)

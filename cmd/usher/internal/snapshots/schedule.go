@@ -46,7 +46,7 @@ func schedule(h *machine.Host, c *command.Call) error {
 	// An interrupted run may have written the files without restarting the node.
 	apply, restart := func() error { return plan.Apply(c.Ctx) }, plan.NeedsRestart
 	if !restart {
-		reloaded, err := command.Invoke(c, c.API.ReloadConfig)
+		reloaded, err := c.Invoke(c.API.ReloadConfig)
 		if err != nil {
 			return err
 		}
@@ -65,11 +65,11 @@ func schedule(h *machine.Host, c *command.Call) error {
 
 // coverageOf returns what a node's scheduled backups contain.
 func coverageOf(c *command.Call, node peer.ID) (scheduleResult, error) {
-	settings, err := command.ListAll(c, c.API.Settings)
+	settings, err := c.ListAll(c.API.Settings)
 	if err != nil {
 		return scheduleResult{}, err
 	}
-	libraries, err := command.ListAll(c, c.API.Libraries)
+	libraries, err := c.ListAll(c.API.Libraries)
 	if err != nil {
 		return scheduleResult{}, err
 	}

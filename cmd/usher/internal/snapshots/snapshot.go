@@ -140,7 +140,7 @@ func printSnapshotTables(o *output.Printer, a snapshotResult) {
 }
 
 func snapshotList(c *command.Call) error {
-	l, err := command.Invoke(c, c.API.SavedSnapshots)
+	l, err := c.Invoke(c.API.SavedSnapshots)
 	if err != nil {
 		return err
 	}

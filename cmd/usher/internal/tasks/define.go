@@ -92,7 +92,7 @@ func taskAdd(c *command.Call) error {
 		opts = append(opts, api.IfAbsent())
 	}
 	name := c.Arg(0)
-	t, err := command.Request(c, func(ctx context.Context) (api.Task, error) { return c.API.PutTask(ctx, name, spec, opts...) })
+	t, err := c.Request(func(ctx context.Context) (api.Task, error) { return c.API.PutTask(ctx, name, spec, opts...) })
 	if command.IsCode(err, api.CodePrecondition) {
 		return command.Failed("change it with usher task set or --replace, or choose another name", "there is already a task %s", name)
 	}
@@ -104,7 +104,7 @@ func taskAdd(c *command.Call) error {
 			"--attempts 1 prevents that")
 	}
 	if spec.Document != "" { // Only check that an engine is available. Whether it supports reloads is unknown until the task runs.
-		p, err := command.InvokeWith(c, c.API.PreviewTask, spec)
+		p, err := c.InvokeWith(c.API.PreviewTask, spec)
 		if err == nil && len(p.Nodes) == 0 {
 			fmt.Fprintln(c.Stderr, "warning: no engine can run this reload now: see usher node list, and the task's --engine and --tag")
 		}
@@ -282,7 +282,7 @@ func taskCall(c *command.Call, old *api.HTTPCall) (*api.HTTPCall, error) {
 }
 
 func taskExport(c *command.Call) error {
-	l, err := command.ListAll(c, c.API.Tasks)
+	l, err := c.ListAll(c.API.Tasks)
 	if err != nil {
 		return err
 	}
@@ -304,12 +304,12 @@ func taskImport(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	cluster, _ := command.Invoke(c, c.API.Cluster) // A limited token may not read it, but cannot create calls either.
+	cluster, _ := c.Invoke(c.API.Cluster) // A limited token may not read it, but cannot create calls either.
 	f, err := taskspec.ParseFile(text, cmp.Or(cluster.FeatureLevel, fsm.FeatureLevel))
 	if err != nil {
 		return command.ImportError(c.Arg(0), "use the format of usher task export", err)
 	}
-	now, err := command.ListAll(c, c.API.Tasks)
+	now, err := c.ListAll(c.API.Tasks)
 	if err != nil {
 		return err
 	}
@@ -356,7 +356,7 @@ func importTask(c *command.Call, ch *taskspec.Change, spec api.TaskSpec) error {
 	if ch.Etag != "" {
 		based = api.IfMatch(ch.Etag)
 	}
-	_, err := command.Request(c, func(ctx context.Context) (struct{}, error) {
+	_, err := c.Request(func(ctx context.Context) (struct{}, error) {
 		switch ch.Does {
 		case "make", "change":
 			t, err := c.API.PutTask(ctx, ch.Task, spec, based)
@@ -421,7 +421,7 @@ func secretSet(c *command.Call) error {
 		}
 	}
 
-	s, err := command.Request(c, func(ctx context.Context) (api.Secret, error) {
+	s, err := c.Request(func(ctx context.Context) (api.Secret, error) {
 		if c.CLI.IsSet("app") { // Even an empty name must not make it a secret for tasks, which could send it anywhere.
 			return c.API.PutAppSecret(ctx, c.CLI.String("app"), c.Arg(0), value)
 		}
@@ -441,7 +441,7 @@ func secretSet(c *command.Call) error {
 // announceRestart warns if a change of the secrets of the app that --app names ends pages. It returns that app, if any.
 func announceRestart(c *command.Call) (a api.App) {
 	if c.CLI.IsSet("app") {
-		a, _ = command.InvokeWith(c, c.API.App, c.CLI.String("app")) // The app need not exist yet.
+		a, _ = c.InvokeWith(c.API.App, c.CLI.String("app")) // The app need not exist yet.
 	}
 	c.Announce(api.Endings{Pages: endedPages(a), AtMost: true})
 	return a
@@ -481,11 +481,11 @@ func noteOpenPages(c *command.Call, a api.App, effect, ifScript string) {
 func secretList(c *command.Call) error {
 	if c.CLI.IsSet("app") {
 		list := command.WithFilter(c.API.AppSecrets, c.CLI.String("app"))
-		return command.PrintList(c, list, []string{"SECRET", "SET"}, func(s api.Secret) []string {
+		return c.PrintList(list, []string{"SECRET", "SET"}, func(s api.Secret) []string {
 			return []string{s.Name, c.RelativeTime(s.At)}
 		})
 	}
-	return command.PrintList(c, c.API.Secrets, []string{"SECRET", "SET", "SENT BY"}, func(s api.Secret) []string {
+	return c.PrintList(c.API.Secrets, []string{"SECRET", "SET", "SENT BY"}, func(s api.Secret) []string {
 		return []string{s.Name, c.RelativeTime(s.At), strings.Join(s.Tasks, ", ")}
 	})
 }

@@ -77,7 +77,7 @@ func printFailures(c *command.Call, o *output.Printer, t api.Task) {
 // that part's node on standard error.
 func partOf(c *command.Call, latest api.Occurrence) string {
 	// A removed task has only its history.
-	if t, err := command.InvokeWith(c, c.API.Task, latest.Task); err == nil && t.Last != nil {
+	if t, err := c.InvokeWith(c.API.Task, latest.Task); err == nil && t.Last != nil {
 		latest = *t.Last
 	}
 

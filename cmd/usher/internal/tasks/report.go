@@ -25,13 +25,13 @@ func taskNext(c *command.Call) error {
 	var tasks []api.Task
 	var of api.Meta
 	if c.CLI.Args().Len() == 1 {
-		t, err := command.InvokeWith(c, c.API.Task, c.Arg(0), api.NextTimes(count))
+		t, err := c.InvokeWith(c.API.Task, c.Arg(0), api.NextTimes(count))
 		if err != nil {
 			return err
 		}
 		tasks, of = []api.Task{t}, t.Meta
 	} else {
-		l, err := command.ListAll(c, command.WithOption(c.API.Tasks, api.NextTimes(count)))
+		l, err := c.ListAll(command.WithOption(c.API.Tasks, api.NextTimes(count)))
 		if err != nil {
 			return err
 		}
@@ -159,7 +159,7 @@ func taskHistory(c *command.Call) error {
 	if c.CLI.Bool("failed") {
 		f.State = "failed,lost,missed"
 	}
-	l, err := command.NewestItems(c, c.CLI.Int("limit"), command.WithFilter(c.API.Occurrences, f))
+	l, err := c.NewestItems(c.CLI.Int("limit"), command.WithFilter(c.API.Occurrences, f))
 	if err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ type taskChain struct {
 }
 
 func taskGraph(c *command.Call) error {
-	l, err := command.ListAll(c, c.API.Tasks)
+	l, err := c.ListAll(c.API.Tasks)
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ func taskRun(c *command.Call) error {
 			return c.API.RunTaskOn(ctx, name, node, values, opts...)
 		}
 	}
-	o, err := command.Request(c, func(ctx context.Context) (api.Occurrence, error) { return start(ctx, c.Arg(0), values) })
+	o, err := c.Request(func(ctx context.Context) (api.Occurrence, error) { return start(ctx, c.Arg(0), values) })
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func awaitRun(c *command.Call, o api.Occurrence, follow bool) (api.Occurrence, e
 	read := outputReader{Call: c}
 	err := c.PollUntil(func(g *command.Progress) (bool, error) {
 		var err error
-		if o, err = command.InvokeWith(c, c.API.Occurrence, o.ID); err != nil {
+		if o, err = c.InvokeWith(c.API.Occurrence, o.ID); err != nil {
 			return false, err
 		}
 		if follow && o.Attempt != 0 {
@@ -120,7 +120,7 @@ func siblingRuns(c *command.Call, first api.Occurrence) ([]api.Occurrence, error
 		return nil, nil
 	}
 	f := api.OccurrenceFilter{Task: first.Task, Since: first.Due.Format(time.RFC3339Nano)}
-	l, err := command.ListAll(c, command.WithFilter(c.API.Occurrences, f))
+	l, err := c.ListAll(command.WithFilter(c.API.Occurrences, f))
 	return slices.DeleteFunc(l.Items, func(o api.Occurrence) bool { return o.Of != first.ID || o.ID == first.ID }), err
 }
 
@@ -143,7 +143,7 @@ func (f *outputReader) readNew(o api.Occurrence) error {
 		}
 		f.id, f.attempt, f.next, f.unreachable = o.ID, o.Attempt, 0, false
 	}
-	out, err := command.Request(f.Call, func(ctx context.Context) (api.Output, error) { return f.API.Output(ctx, o.ID, o.Attempt, f.next) })
+	out, err := f.Call.Request(func(ctx context.Context) (api.Output, error) { return f.API.Output(ctx, o.ID, o.Attempt, f.next) })
 	if command.IsCode(err, api.CodeUnreachable) || command.IsCode(err, api.CodeDenied) {
 		if !f.unreachable {
 			fmt.Fprintln(f.Stderr, output.Printable(err.Error()))
@@ -239,7 +239,7 @@ func isTerminal(o api.Occurrence) bool {
 func taskCancel(c *command.Call) error {
 	ids := []string{c.Arg(0)}
 	if _, _, dated := splitRun(c.Arg(0)); !dated {
-		open, err := command.ListAll(c, func(ctx context.Context, opts ...api.Option) (api.List[api.Occurrence], error) {
+		open, err := c.ListAll(func(ctx context.Context, opts ...api.Option) (api.List[api.Occurrence], error) {
 			return c.API.Occurrences(ctx, api.OccurrenceFilter{Task: c.Arg(0), State: "open"}, opts...)
 		})
 		if err != nil {
@@ -292,7 +292,7 @@ func withOccurrence[T any](c *command.Call, name string, f func(ctx context.Cont
 	var out T
 	var err error
 	if dated {
-		out, err = command.Request(c, func(ctx context.Context) (T, error) { return f(ctx, id) })
+		out, err = c.Request(func(ctx context.Context) (T, error) { return f(ctx, id) })
 		if !command.IsCode(err, api.CodeNotFound) {
 			return out, err
 		}
@@ -304,14 +304,14 @@ func withOccurrence[T any](c *command.Call, name string, f func(ctx context.Cont
 	case found == id: // the ID was right, so the "not found" error is about something other than the run
 		return out, err
 	}
-	return command.Request(c, func(ctx context.Context) (T, error) { return f(ctx, found) })
+	return c.Request(func(ctx context.Context) (T, error) { return f(ctx, found) })
 }
 
 // findOccurrence returns the ID of the task's run that was due in the given second, or of its latest run if due is "".
 func findOccurrence(c *command.Call, task, due string) (string, error) {
 	f := api.OccurrenceFilter{Task: task, Since: due}
 	if due == "" {
-		l, err := command.NewestItems(c, 1, command.WithFilter(c.API.Occurrences, f))
+		l, err := c.NewestItems(1, command.WithFilter(c.API.Occurrences, f))
 		switch {
 		case err != nil:
 			return "", err
@@ -322,7 +322,7 @@ func findOccurrence(c *command.Call, task, due string) (string, error) {
 		}
 		return l.Items[0].ID, nil
 	}
-	l, err := command.ListAll(c, command.WithFilter(c.API.Occurrences, f))
+	l, err := c.ListAll(command.WithFilter(c.API.Occurrences, f))
 	if err != nil {
 		return "", err
 	}

@@ -167,12 +167,12 @@ func taskReports(p *command.Program) []*cli.Command {
 }
 
 func taskList(c *command.Call) error {
-	list, head := command.WithSearch(c, c.API.Tasks), []string{"TASK", "DOES", "SCHEDULE", "NEXT", "LAST", "WHEN"}
+	list, head := c.WithSearch(c.API.Tasks), []string{"TASK", "DOES", "SCHEDULE", "NEXT", "LAST", "WHEN"}
 	runs := c.CLI.Bool("runs")
 	if runs {
 		list, head = command.WithOption(list, api.LastRuns(shownRuns)), append(head, "LAST RUNS", "USUALLY")
 	}
-	l, err := command.ListAll(c, list)
+	l, err := c.ListAll(list)
 	if err != nil {
 		return err
 	}
@@ -283,7 +283,7 @@ func nextText(p *command.Program, t api.Task) string {
 }
 
 func taskShow(c *command.Call) error {
-	t, err := command.InvokeWith(c, c.API.Task, c.Arg(0))
+	t, err := c.InvokeWith(c.API.Task, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -397,7 +397,7 @@ func printChain(c *command.Call, o *output.Printer, t api.Task) {
 }
 
 func taskWrite(c *command.Call, write func(context.Context) (api.Task, error)) error {
-	t, err := command.Request(c, write)
+	t, err := c.Request(write)
 	if err != nil {
 		return err
 	}
@@ -441,7 +441,7 @@ func allTasks(c *command.Call) (bool, error) {
 // pauseAll pauses all tasks for the given reason, or resumes them if the reason is "".
 func pauseAll(c *command.Call, why string) error {
 	const key = "scheduler.pause"
-	s, err := command.Request(c, func(ctx context.Context) (api.Setting, error) {
+	s, err := c.Request(func(ctx context.Context) (api.Setting, error) {
 		if why == "" {
 			return c.API.UnsetSetting(ctx, key)
 		}
@@ -463,7 +463,7 @@ func pauseAll(c *command.Call, why string) error {
 }
 
 func taskRemove(c *command.Call) error {
-	t, err := command.InvokeWith(c, c.API.Task, c.Arg(0))
+	t, err := c.InvokeWith(c.API.Task, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -492,7 +492,7 @@ func resumeLabeled(c *command.Call, label string) error {
 
 // resumeTasks resumes the selected paused tasks and returns their names. Dependent tasks go first, so that none misses its trigger.
 func resumeTasks(c *command.Call, selected func(api.Task) bool) ([]string, error) {
-	l, err := command.ListAll(c, command.WithOption(c.API.Tasks, api.InState("paused")))
+	l, err := c.ListAll(command.WithOption(c.API.Tasks, api.InState("paused")))
 	if err != nil {
 		return nil, err
 	}
@@ -504,7 +504,7 @@ func resumeTasks(c *command.Call, selected func(api.Task) bool) ([]string, error
 	}
 	names := append([]string{}, taskspec.InOrder(specs)...)
 	for _, name := range slices.Backward(names) {
-		if _, err := command.InvokeWith(c, c.API.ResumeTask, name, api.IfMatch(etags[name])); err != nil {
+		if _, err := c.InvokeWith(c.API.ResumeTask, name, api.IfMatch(etags[name])); err != nil {
 			return nil, err
 		}
 	}

@@ -89,9 +89,8 @@ func TestImportedPatternMatchesTheWholeID(t *testing.T) {
 		if len(plan.Changes) != 1 {
 			t.Fatalf("planned %+v, want one rule", plan)
 		}
-		if _, err := client.PutRule(t.Context(), "sense", *plan.Changes[0].Rule); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.PutRule(t.Context(), "sense", *plan.Changes[0].Rule)
+		testkit.OK(t, err)
 		c.Settle()
 		for key, want := range map[string]bool{"1a": true, "sense:1A": true, "a1": false, "sense:a1": false} {
 			r, err := client.ExplainRoute(t.Context(), api.RouteQuery{Document: key}, "")

@@ -203,8 +203,7 @@ func recordsOf(file []byte) ([]record, error) {
 		}
 		if err != nil {
 			at := dec.InputOffset()
-			var syntax *json.SyntaxError
-			if errors.As(err, &syntax) {
+			if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 				at = max(at, min(syntax.Offset, int64(len(body))))
 			}
 			if errors.Is(err, io.ErrUnexpectedEOF) {

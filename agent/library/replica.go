@@ -489,6 +489,7 @@ func (r *replica) report(ctx context.Context) error {
 	default: // The cluster has not registered this replica, or has rejected it.
 		return r.reportRefusal(ctx, known)
 	}
+
 	// The counts in warnings change with every file. Such a change alone is not worth sending a command each time.
 	onlyNumbers := known != nil && len(warnings) > 0 && r.problem() == "" && sameCodes(known.Warnings(), warnings) &&
 		now.Sub(r.loop.statusAt) < overdue
@@ -496,12 +497,14 @@ func (r *replica) report(ctx context.Context) error {
 	lacksLogs := r.holdsLogs && is.Missing > 0 && now.Sub(r.loop.statusAt) < reportEvery
 	otherFolder := known == nil || string(known.Disk) != string(is.Disk) || known.Folder != is.Folder
 	otherProblems := known == nil || known.Problem != is.Problem || !slices.Equal(known.WarningList, is.WarningList)
-	urgent := otherFolder || otherProblems && !onlyNumbers ||
-		(known.Missing == 0) != (is.Missing == 0) && !lacksLogs ||
-		known.Complete > is.Complete // The cluster must stop counting on versions that the folder may no longer have.
+	otherMissing := known == nil || (known.Missing == 0) != (is.Missing == 0)
+	lostVersions := known != nil && known.Complete > is.Complete // The cluster must stop counting on them.
+	notable := otherProblems && !onlyNumbers || otherMissing && !lacksLogs
+	urgent := otherFolder || lostVersions || notable
 	if !urgent && (known.Complete >= is.Complete || now.Sub(r.loop.statusAt) < reportEvery) {
 		return nil
 	}
+
 	r.loop.statusAt = now
 	_, err := r.sendReport(ctx, is)
 	return err

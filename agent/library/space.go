@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -34,7 +35,7 @@ func WithCleanAdvice(full error, v fsm.View, library uint64) error {
 	if row == nil || bytes == 0 {
 		return full
 	}
-	return fmt.Errorf("%w; usher library clean %s --older 0s would free up to %d bytes", full, row.Name, bytes)
+	return hint.With(full, fmt.Sprintf("usher library clean %s --older 0s would free up to %d bytes", row.Name, bytes))
 }
 
 // dropSpares frees the copies that runs have left for later runs, except those of the files that match the patterns in keep.

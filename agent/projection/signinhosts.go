@@ -110,6 +110,7 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []api.Advice {
 	} else if s.URL != "" {
 		hosts = append([]string{s.Host()}, hosts...)
 	}
+
 	for _, host := range hosts {
 		switch {
 		case signsIn(v) && s.URL != "" && slices.Contains(s.Hosts, host) && !s.Reaches(host):
@@ -128,6 +129,7 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []api.Advice {
 		}
 	}
 	out = append(out, p.anyHostProblems(v, a)...)
+
 	if p.certificate == nil && v.HTTPSPending(a) {
 		out = append(out, api.Advice{Text: "users stay on plain HTTP until each host has a certificate"})
 	}

@@ -80,6 +80,7 @@ func (c *consulCluster) configureForProduction(ctx context.Context, binary, dir 
 			return fmt.Errorf("consul %s: %w: %s", args, err, out)
 		}
 	}
+
 	c.token = rand.Text()
 	config := fmt.Sprintf(`tls {
 			internal_rpc {
@@ -96,6 +97,7 @@ func (c *consulCluster) configureForProduction(ctx context.Context, binary, dir 
 		limits { rpc_max_conns_per_client = 0 } # all agents have the same address
 		acl { enabled = true, default_policy = "deny", tokens { initial_management = %[3]q, agent = %[3]q } }`,
 		dir, base64.StdEncoding.EncodeToString([]byte(rand.Text()[:16])), c.token)
+
 	for _, p := range c.processes {
 		p.Args = append(p.Args, "-hcl", config)
 	}

@@ -152,9 +152,11 @@ func (h *Service) replaceCode(
 	if err == nil {
 		out.Run = requestedRefresh(c.View, f.name, out.At)
 	}
+
 	// The conditions miss a change of other files by usher file put, and first deployments without a common file.
-	if err != nil && appFolderIn(c.Backend().View(), f.name).newest != f.newest && !c.ProblemOf(err).MaybeDone ||
-		err == nil && len(appFolderIn(c.View, f.name).changesTo(want)) > 0 {
+	lostToAnother := err != nil && appFolderIn(c.Backend().View(), f.name).newest != f.newest && !c.ProblemOf(err).MaybeDone
+	mixedWithAnother := err == nil && len(appFolderIn(c.View, f.name).changesTo(want)) > 0
+	if lostToAnother || mixedWithAnother {
 		return out, overtaken(f.name)
 	}
 	return out, err
@@ -206,14 +208,17 @@ func (f appFolder) previous() (out []fsm.FileChange, _ error) {
 		all := row.Versions()
 		if row.Modified == f.newest {
 			all = all[1:]
-			kept, lost = kept || len(all) > 0, lost || len(all) == 0 && row.Created != f.newest
+			kept = kept || len(all) > 0
+			lost = lost || len(all) == 0 && row.Created != f.newest
 		}
 		if len(all) > 0 && !all[0].Deleted {
 			out = append(out, changeTo(row.Path, all[0]))
 		}
 	}
+
 	// Cleaning leaves no trace of a deleted file. It goes by time, so it has spared this change only if one of its past versions is left.
-	if lost || len(out) == 0 || !kept && f.library.Cleaned > f.newest {
+	mayBeCleaned := !kept && f.library.Cleaned > f.newest
+	if lost || mayBeCleaned || len(out) == 0 {
 		return nil, rest.NewProblem(http.StatusConflict, api.CodeConflict,
 			"app "+f.name+" has no previous deployment, or usher library clean has deleted some of its files",
 			"deploy the earlier version from your own copy")

@@ -36,6 +36,7 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 				out = append(out, writesWarning(s.View, key, d))
 			}
 		}
+
 		slices.Sort(unclaimed)
 		if len(unclaimed) > 0 && access.ClosedEngines(s) == "" { // Otherwise there is a warning about closed engines already.
 			out = append(out, overview.ClusterWarning(api.WarnEnginesClosed, unclaimedAdvice,
@@ -43,6 +44,7 @@ func Warnings(in *inventory.Inventory) func(overview.State) []api.Warning {
 				excerpt.List(unclaimed, 10, ", "))...)
 			out[len(out)-1].Actions = []api.Action{{Command: "setting unset", Name: fsm.SettingClosed}}
 		}
+
 		slices.SortFunc(out, func(a, b api.Warning) int { return cmp.Compare(a.ID, b.ID) })
 		return out
 	}

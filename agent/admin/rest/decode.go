@@ -245,7 +245,8 @@ func utf8Body(b []byte) ([]byte, error) {
 		return nil, Malformed("the request body must be a JSON object", "see /v1/openapi.json for its fields")
 	}
 	// UTF-16 without a byte order mark can be valid UTF-8, but a JSON text then has a zero in its first two bytes.
-	if !utf8.Valid(b) || b[0] == 0 || bytes.HasPrefix(b, []byte("\uFEFF")) || len(b) > 1 && b[1] == 0 {
+	isUTF16 := bytes.IndexByte(b[:min(len(b), 2)], 0) >= 0
+	if isUTF16 || !utf8.Valid(b) || bytes.HasPrefix(b, []byte("\uFEFF")) {
 		text, err := charset.Decode(b)
 		if err != nil {
 			return nil, Malformed(err.Error(), "")

@@ -283,6 +283,7 @@ func moveOnAllRoutes(c *rest.Call, s api.Session, all []routes.Route, to peer.En
 			_, _ = c.Peers().MoveSession(ctx, n.ID, s.ID, move)
 		}
 	}
+
 	var others []api.Ref
 	for _, r := range all {
 		switch node := (api.Ref{ID: r.Node.ID}); {
@@ -293,6 +294,7 @@ func moveOnAllRoutes(c *rest.Call, s api.Session, all []routes.Route, to peer.En
 			others = append(others, node)
 		}
 	}
+
 	done, err := moveOn(c, s, move)
 	if err == nil {
 		fanout.Each(c.BoundedContext(), others, moveAt)

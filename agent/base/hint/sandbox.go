@@ -2,7 +2,6 @@ package hint
 
 import (
 	"errors"
-	"fmt"
 	"syscall"
 )
 
@@ -12,5 +11,5 @@ func ReadOnly(err error, dir string) error {
 	if !errors.Is(err, syscall.EROFS) {
 		return err
 	}
-	return fmt.Errorf("%w; under systemd, the directory must exist, and the unit needs ReadWritePaths=%s (systemctl edit usher)", err, dir)
+	return With(err, "under systemd, the directory must exist, and the unit needs ReadWritePaths="+dir+" (systemctl edit usher)")
 }

@@ -194,7 +194,7 @@ func TestAuditRecordsOldAndNewValues(t *testing.T) {
 	if got := last().Changes; !cmp.Equal(got, []Change{{"", "error", "info"}}) {
 		t.Errorf("audit changes of an unset setting = %+v, want error to info", got)
 	}
-	r.must(&UpdateNode{ID: nodeID(1), Weight: ptr(50), Tags: ptr([]string{"b", "a"})})
+	r.must(&UpdateNode{ID: nodeID(1), Weight: new(50), Tags: new([]string{"b", "a"})})
 	if got := last().Changes; !cmp.Equal(got, []Change{{"weight", "100", "50"}, {"tags", "", "a,b"}}) {
 		t.Errorf("audit changes of UpdateNode = %+v, want the weight and the sorted tags", got)
 	}

@@ -155,8 +155,8 @@ func (r *recorder) nodes() {
 	r.no(admit(4), &RemoveNode{ID: nodeID(4)}, &RemoveNode{ID: nodeID(9)}, &UpdateNode{ID: nodeID(4)})
 	r.ok(&RemoveNode{ID: nodeID(6)})
 
-	r.ok(&UpdateNode{ID: nodeID(2), Weight: ptr(50), Priority: ptr(3), Tags: ptr([]string{"b", "a", "b"}), PublicName: ptr("two.example")})
-	r.no(&UpdateNode{ID: nodeID(2), Weight: ptr(0)}, &UpdateNode{ID: nodeID(2), If: 1}, &UpdateNode{ID: nodeID(2), If: Absent})
+	r.ok(&UpdateNode{ID: nodeID(2), Weight: new(50), Priority: new(3), Tags: new([]string{"b", "a", "b"}), PublicName: new("two.example")})
+	r.no(&UpdateNode{ID: nodeID(2), Weight: new(0)}, &UpdateNode{ID: nodeID(2), If: 1}, &UpdateNode{ID: nodeID(2), If: Absent})
 	r.ok(&SetNodeState{ID: nodeID(2), State: peer.StateDraining, Until: now.Add(time.Hour), Reason: "disk"},
 		&SetNodeState{ID: nodeID(2), State: peer.StateStandby}, &SetNodeState{ID: nodeID(2), State: peer.StateActive})
 	r.no(

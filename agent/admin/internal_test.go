@@ -57,9 +57,8 @@ func testForwardedCommandsAreAuthorizedAndAppliedOnce(t *testing.T) {
 	if err != nil || refused.Code != fsm.CodeNotFound || refused.Message == "" || !fsm.IsCode(refused.Err(), fsm.CodeNotFound) {
 		t.Errorf("Apply for an unknown task = %+v, %v; want the result not found", refused, err)
 	}
-	var not *consensus.NotSentError
 	_, err = f.Apply(ctx, n3, fsm.Proposal{ID: fsm.CommandID{3}, Actor: actor, Command: &fsm.RequestRun{Task: "sales"}})
-	if !errors.As(err, &not) {
+	if _, ok := errors.AsType[*consensus.NotSentError](err); !ok {
 		t.Errorf("Apply at a node that is not the leader = %v, want NotSentError", err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -131,9 +132,7 @@ func TestSecretsAppearInNothingThatAgentsWrite(t *testing.T) {
 			"a session's cookie": []byte(resp.Cookies()[0].Value),
 		}
 		time.Sleep(15 * time.Second) // until the state caches are written
-		for name, plain := range sealedSecrets(t, n) {
-			canaries[name] = plain
-		}
+		maps.Copy(canaries, sealedSecrets(t, n))
 		if len(canaries) < 12 {
 			t.Fatalf("%d canaries were planted, want at least 12: %v", len(canaries), canaries)
 		}

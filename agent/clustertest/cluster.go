@@ -26,6 +26,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -401,10 +402,8 @@ func (c *Cluster) WaitCentral(not ...*Node) *Node {
 	var found *Node
 	c.Eventually(electedWithin, "a central node", func() bool {
 		found = c.Central()
-		for _, n := range not {
-			if found == n {
-				return false
-			}
+		if slices.Contains(not, found) {
+			return false
 		}
 		return found != nil
 	})

@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -205,9 +206,7 @@ func newPairAmong(tb testing.TB, nodes int) *doorPair {
 	return newPairWith(tb, func(c *Config) {
 		dir := *c.Directory()
 		dir.Engines, dir.Nodes = slices.Clone(dir.Engines), map[peer.ID]peers.NodeInfo{}
-		for id, n := range c.Directory().Nodes {
-			dir.Nodes[id] = n
-		}
+		maps.Copy(dir.Nodes, c.Directory().Nodes)
 		for i := len(dir.Nodes); i < nodes; i++ {
 			id := peer.ID(fmt.Sprintf("c%015d", i))
 			dir.Nodes[id] = peers.NodeInfo{Name: string(id), Status: peer.StatusAlive, State: peer.StateDraining, Reported: time.Now()}

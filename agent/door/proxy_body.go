@@ -190,8 +190,7 @@ func (b *body) clientProblem() *page.Problem {
 	case errors.Is(b.err, errBodyStalled):
 		return page.BodyStalled
 	case errors.Is(b.err, errBodyForm):
-		var bad *http1.Error // HTTP/2 has other error types
-		if errors.As(b.err, &bad) {
+		if bad, ok := errors.AsType[*http1.Error](b.err); ok { // HTTP/2 has other error types
 			return page.Malformed(bad)
 		}
 		return page.BadRequest

@@ -155,7 +155,7 @@ func TestGRPCMetadataWithUnderscoresCannotSpoofHeaders(t *testing.T) {
 		b := s.browser()
 		defer b.closeConnections()
 		header := []string{"Tenant_id", "7", "X-Set-By-Proxy", "1"}
-		for _, name := range strings.Fields(`X_Forwarded_For X_Forwarded_Prefix X_Real_IP Remote_User X_Usher_Session X_Token X_Plan
+		for name := range strings.FieldsSeq(`X_Forwarded_For X_Forwarded_Prefix X_Real_IP Remote_User X_Usher_Session X_Token X_Plan
 			Content_Length Transfer_Encoding Proxy_Authorization X_Set_By_Proxy X_Set.By-Proxy`) {
 			header = append(header, name, "spoofed")
 		}

@@ -123,9 +123,7 @@ func (p *reply) informational(status int, h http.Header) {
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return changes(p.req.set.Application.Answer, []byte(name)) })
 	p.req.addPrefixes(h)
 	out := p.w.Header()
-	for name, values := range h {
-		out[name] = values
-	}
+	maps.Copy(out, h)
 	p.w.WriteHeader(status)
 	clear(out) // these headers must not appear in the final response
 }

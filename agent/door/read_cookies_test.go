@@ -244,7 +244,7 @@ func FuzzSplitCookies(f *testing.F) {
 		}
 		// All other cookies are preserved, byte for byte and in order.
 		var want []string
-		for _, p := range strings.Split(line, ";") {
+		for p := range strings.SplitSeq(line, ";") {
 			if _, ok := readSessionCookie([]byte(p)); !ok {
 				want = append(want, p)
 			}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"strconv"
@@ -70,9 +71,7 @@ func (c *client) do(ctx context.Context, node peer.ID, method, path string, in a
 		cancel(nil)
 		return nil, err
 	}
-	for name, values := range header {
-		req.Header[name] = values
-	}
+	maps.Copy(req.Header, header)
 	// All requests are safe to repeat. This entry is not sent, but lets net/http retry a POST on a connection that died while idle.
 	req.Header["Idempotency-Key"] = nil
 	resp, err := c.http.Do(req)

@@ -159,10 +159,9 @@ func (a *accounts) ByTicket(ctx context.Context, ticket []byte, once func(id str
 // such a user is replaced too, because the door would apply the rejection to the local user.
 func (a *accounts) unlessLocal(u *account.User, err error) (*account.User, error) {
 	name := ""
-	var refused *account.Error
 	if u != nil {
 		name = u.Name
-	} else if errors.As(err, &refused) {
+	} else if refused, ok := errors.AsType[*account.Error](err); ok {
 		name = refused.User
 	}
 	if findLocalUser(a.p.View(), name) != nil {

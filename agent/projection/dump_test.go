@@ -101,11 +101,11 @@ func (d *dumper) dumpFunc(path string, f reflect.Value) {
 	}
 	for n, probe := range probes {
 		var in []reflect.Value
-		for i := range t.NumIn() {
-			if t.In(i).Kind() != reflect.String && t.In(i) != reflect.TypeFor[[]byte]() {
+		for in0 := range t.Ins() {
+			if in0.Kind() != reflect.String && in0 != reflect.TypeFor[[]byte]() {
 				return
 			}
-			in = append(in, reflect.ValueOf(probe).Convert(t.In(i)))
+			in = append(in, reflect.ValueOf(probe).Convert(in0))
 		}
 		for i, out := range f.Call(in) {
 			result := fmt.Sprintf("%s(probe %d).%d", path, n, i)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -81,9 +82,7 @@ func TestTokenComesFromFileEnvironmentOrStandardInput(t *testing.T) {
 				got = strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 				return answer{status: 200, body: statusOK()}
 			}
-			for k, v := range tt.vars {
-				f.Vars[k] = v
-			}
+			maps.Copy(f.Vars, tt.vars)
 			f.Stdin = strings.NewReader(tt.stdin)
 			if tt.own {
 				writeOwnToken(t, f, good)
@@ -196,9 +195,7 @@ func TestOutputHasColorOnlyOnATerminal(t *testing.T) {
 			f, api := newFixture(t), newFakeAPI(t)
 			api.fill()
 			f.Terminal.Out = tt.terminal
-			for k, v := range tt.vars {
-				f.Vars[k] = v
-			}
+			maps.Copy(f.Vars, tt.vars)
 			runCommand(t, f, api, "node", "list")
 			if got := strings.Contains(f.Out.String(), "\x1b["); got != tt.want {
 				t.Errorf("node list has color: %v, want %v", got, tt.want)

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -118,9 +119,7 @@ func TestStartupFailuresHaveExitCodeAndNextStep(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFixture(t)
 			f.machine.err, f.machine.has = tt.err, tt.has
-			for k, v := range tt.vars {
-				f.Vars[k] = v
-			}
+			maps.Copy(f.Vars, tt.vars)
 			code, _, err := f.Do(tt.args...)
 			if code != tt.code || !strings.Contains(err, tt.want) {
 				t.Errorf("%v: exit %d, want %d with %q:\n%s", tt.args, code, tt.code, tt.want, err)

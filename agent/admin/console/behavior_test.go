@@ -3,6 +3,7 @@ package console
 import (
 	"bytes"
 	"io"
+	"maps"
 	"mime/multipart"
 	"net/http"
 	"net/http/httptest"
@@ -34,9 +35,7 @@ func expect(t *testing.T, f fakeAPI, address string, texts ...string) {
 func submit(t *testing.T, f fakeAPI, address string, edits url.Values) *httptest.ResponseRecorder {
 	t.Helper()
 	form := formOf(t, visitPage(t, f, http.MethodGet, root+address, ""))
-	for name, values := range edits {
-		form[name] = values
-	}
+	maps.Copy(form, edits)
 	return visitPage(t, f, http.MethodPost, root+address, form.Encode())
 }
 

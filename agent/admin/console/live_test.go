@@ -219,9 +219,7 @@ func TestSignedOutBrowserGetsNoSharedUpdates(t *testing.T) {
 func getPage(t *testing.T, h http.Handler, address string, header http.Header) *httptest.ResponseRecorder {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, address, http.NoBody)
-	for key, all := range header {
-		r.Header[key] = all
-	}
+	maps.Copy(r.Header, header)
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
 	return w

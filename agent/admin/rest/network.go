@@ -2,6 +2,7 @@ package rest
 
 import (
 	"html"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -127,9 +128,8 @@ func withSecurityHeaders(next http.Handler) http.Handler {
 	fixed := SecurityHeaders()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
-		for name, values := range fixed {
-			h[name] = values // Sharing is safe: the slice is at capacity, so append copies it.
-		}
+		// Sharing is safe: the slice is at capacity, so append copies it.
+		maps.Copy(h, fixed)
 		next.ServeHTTP(w, r)
 	})
 }

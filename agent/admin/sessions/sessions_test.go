@@ -16,7 +16,7 @@ func TestSessionQueryCutoffMovesEarlierAsNodesRespond(t *testing.T) {
 	a := newSessionResults(nil, 3)
 	for _, step := range []struct{ answer, bound string }{{"df", ""}, {"bg", "f"}, {"h", "f"}, {"ac", "c"}} {
 		var rows []rest.Keyed[*api.Session]
-		for _, key := range strings.Split(step.answer, "") {
+		for key := range strings.SplitSeq(step.answer, "") {
 			rows = append(rows, rest.Keyed[*api.Session]{Key: key, Row: &api.Session{ID: key}})
 		}
 		a.add(sessionQuery{}, api.Ref{ID: peer.ID(step.answer)}, api.List[api.Session]{Totals: &api.Totals{}}, rows, nil)
@@ -34,7 +34,7 @@ func TestShortenedRouteExplanationKeepsTheChosenEngine(t *testing.T) {
 		want       string
 	}{{"cab", 3, 0, "cab"}, {"cabd", 2, 2, "ca"}, {"abdc", 2, 2, "ac"}, {"abd", 1, 2, "a"}} {
 		var r api.Route
-		for _, name := range strings.Split(c.verdicts, "") {
+		for name := range strings.SplitSeq(c.verdicts, "") {
 			r.Engines = append(r.Engines, api.RouteEngine{Rule: name, Verdict: map[string]string{"c": api.RouteChosen}[name]})
 		}
 		limitEngines(&r, c.most)

@@ -2,6 +2,7 @@ package forwardauth
 
 import (
 	"errors"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -97,9 +98,7 @@ func TestServiceResponseIsInterpretedAsUserRefusalOrError(t *testing.T) {
 		"a body cut short": {200, http.Header{"Content-Length": {"9"}}, "x", nil},
 	} {
 		got, err := ask(t, &Question{}, func(w http.ResponseWriter, _ *http.Request) {
-			for name, values := range c.header {
-				w.Header()[name] = values
-			}
+			maps.Copy(w.Header(), c.header)
 			w.WriteHeader(c.status)
 			_, _ = w.Write([]byte(c.body))
 		})

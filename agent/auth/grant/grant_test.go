@@ -84,7 +84,7 @@ func TestOnlyGrantedDocumentsAndPathsAreAllowed(t *testing.T) {
 	} {
 		set := New(c.grants, fsm.DefaultApplication, names(false))
 		q := &Request{Path: []byte(c.path)}
-		for _, d := range strings.Fields(c.documents) {
+		for d := range strings.FieldsSeq(c.documents) {
 			q.Documents = append(q.Documents, []byte(d))
 		}
 		who := set.Holder(c.user, in(strings.Fields(c.groups)...))

@@ -3,6 +3,7 @@ package ldap_test
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -37,9 +38,7 @@ func person(uid string, more map[string][]string) *ldaptest.Entry {
 		DN: "uid=" + uid + people, Password: uid + " pass",
 		Attrs: map[string][]string{"uid": {uid}, "entryuuid": {"id of " + uid}, "cn": {uid}},
 	}
-	for name, values := range more {
-		e.Attrs[name] = values
-	}
+	maps.Copy(e.Attrs, more)
 	return e
 }
 
@@ -67,9 +66,7 @@ func activeDirectory(t *testing.T) *server {
 			"objectguid": {"\x00\xff" + name}, "objectcategory": {"person"}, "objectclass": {"user"},
 			"useraccountcontrol": {control}, "accountexpires": {"9223372036854775807"},
 		})
-		for name, values := range more {
-			e.Attrs[name] = values
-		}
+		maps.Copy(e.Attrs, more)
 		return e
 	}
 	refused := func(e *ldaptest.Entry, code string) *ldaptest.Entry {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -111,9 +112,7 @@ func TestAllowListAdmitsByGroupOrVerifiedDomain(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			at, p := open(t, func(cfg *oidc.Config) { cfg.Allow = []string{c.allow} })
-			for name, value := range c.user {
-				at.User[name] = value
-			}
+			maps.Copy(at.User, c.user)
 			_, err := signIn(t, p, begun)
 			var e *oidc.Error
 			if (err == nil) != c.ok || err != nil && (!errors.As(err, &e) || e.Kind != oidc.NotAllowed) {

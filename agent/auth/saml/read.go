@@ -98,8 +98,7 @@ func sessionEnd(found *wire.Assertion) (end time.Time) {
 
 // explain turns an error of the SAML library into one that tells operators what to fix.
 func (p *Provider) explain(err error, redirect string) error {
-	var invalid *wire.InvalidResponseError
-	if errors.As(err, &invalid) {
+	if invalid, ok := errors.AsType[*wire.InvalidResponseError](err); ok {
 		err = invalid.PrivateErr
 	}
 	if status, ok := errors.AsType[wire.ErrBadStatus](err); ok {

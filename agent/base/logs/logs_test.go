@@ -24,7 +24,7 @@ import (
 func levels(t *testing.T, b *bytes.Buffer) []string {
 	t.Helper()
 	var out []string
-	for _, line := range strings.Split(strings.TrimSpace(b.String()), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(b.String()), "\n") {
 		var l struct {
 			Level, Message string
 			Repeated       uint64

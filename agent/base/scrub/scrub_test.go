@@ -84,7 +84,7 @@ func FuzzScrub(f *testing.F) {
 
 // FuzzHints checks that the hints never skip a pattern that would have matched.
 func FuzzHints(f *testing.F) {
-	for _, name := range strings.Fields("password passwd ſecret api-key APIKEY private_key recovery-key credential x-token Authorization set-cookie") {
+	for name := range strings.FieldsSeq("password passwd ſecret api-key APIKEY private_key recovery-key credential x-token Authorization set-cookie") {
 		f.Add(name + "=abc")
 		f.Add(`"` + name + `": "abc"`)
 	}

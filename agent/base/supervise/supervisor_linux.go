@@ -328,7 +328,7 @@ func ownChildren() []int {
 	lists, _ := filepath.Glob("/proc/self/task/*/children")
 	for _, path := range lists {
 		list, _ := os.ReadFile(path)
-		for _, field := range strings.Fields(string(list)) {
+		for field := range strings.FieldsSeq(string(list)) {
 			if pid, err := strconv.Atoi(field); err == nil {
 				out = append(out, pid)
 			}

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -26,9 +27,7 @@ func serveAsset(w http.ResponseWriter, r *http.Request) {
 	h, body := w.Header(), script(r.Header.Get(headerSession))
 	h.Set("Content-Type", "text/javascript; charset=utf-8")
 	h.Set("Etag", `"1"`)
-	for name, values := range r.URL.Query() {
-		h[name] = values
-	}
+	maps.Copy(h, r.URL.Query())
 	switch r.FormValue("as") {
 	case "stream":
 		io.WriteString(w, "first\n")

@@ -218,7 +218,7 @@ func TestStaticAppServesOnlyItsPublicFilesWithoutAProgram(t *testing.T) {
 		} {
 			w.contains(path+" "+w.get("ada", path), path+" "+want)
 		}
-		for _, name := range strings.Fields(`usher-app.yaml USHER-APP.YAML usher-app.yaml/ ./usher-app.yaml /usher-app.yaml .env %2eenv data data/
+		for name := range strings.FieldsSeq(`usher-app.yaml USHER-APP.YAML usher-app.yaml/ ./usher-app.yaml /usher-app.yaml .env %2eenv data data/
 			data/.hidden/a data/Usher-App.yaml ../_shared/a ..%2f_shared/a missing`) {
 			w.contains(name+w.get("ada", "/a/"+name), "404").lacks("secret", "kind")
 		}

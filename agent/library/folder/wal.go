@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"math"
 	"os"
 	"strings"
@@ -192,9 +193,7 @@ func (f *Folder) takeMerged(ctx context.Context, name string, log *os.File, star
 func (f *Folder) applyLog(to, log *os.File, start walPosition) (walPosition, error) {
 	last, pages, pageSize := walCommit{end: start}, map[uint32]int64{}, start.pageSize()
 	err := readCommits(log, start, func(c walCommit) bool {
-		for page, offset := range c.pages {
-			pages[page] = offset
-		}
+		maps.Copy(pages, c.pages)
 		last = c
 		return true
 	})

@@ -17,7 +17,7 @@ func ifaces(t *testing.T, specs ...string) []Interface {
 	for _, s := range specs {
 		name, addrs, _ := strings.Cut(s, " ")
 		i := Interface{Name: strings.TrimPrefix(name, "!"), Up: !strings.HasPrefix(name, "!"), Loopback: name == "lo"}
-		for _, a := range strings.Fields(addrs) {
+		for a := range strings.FieldsSeq(addrs) {
 			i.Addrs = append(i.Addrs, netip.MustParsePrefix(a))
 		}
 		out = append(out, i)

@@ -136,12 +136,7 @@ func (c Config) HasEngines() bool {
 
 // HasBuiltin reports whether one of the engines is the built-in one.
 func (c Config) HasBuiltin() bool {
-	for _, e := range c.Engines {
-		if isBuiltin(e) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c.Engines, isBuiltin)
 }
 
 // DocumentsLibrary returns the library that holds the built-in engine's documents. ok is false if they are in a plain directory.

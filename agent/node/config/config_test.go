@@ -254,8 +254,7 @@ func errorOutput(name string, text []byte) string {
 	if err != nil {
 		return err.Error() + "\n"
 	}
-	var p Problems
-	if errors.As(c.Validate(), &p) {
+	if p, ok := errors.AsType[Problems](c.Validate()); ok {
 		return p.Locate(origins).Error() + "\n"
 	}
 	return "valid\n"

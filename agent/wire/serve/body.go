@@ -3,6 +3,7 @@ package serve
 import (
 	"errors"
 	"io"
+	"maps"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -135,9 +136,7 @@ func (b *body) keepTrailer(f *http1.Fields) {
 	if b.trailer == nil || f == nil {
 		return
 	}
-	for name, values := range header(f) {
-		b.trailer[name] = values
-	}
+	maps.Copy(b.trailer, header(f))
 }
 
 // complete records that the whole body has been read. From then on, the connection is watched for a disconnect.

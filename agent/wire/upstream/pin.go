@@ -3,6 +3,7 @@ package upstream
 import (
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -120,10 +121,8 @@ func (p *Pin) Close() {
 // authenticates reports whether an exchange involves connection-based authentication: the request has NTLM or Negotiate
 // credentials, or the response asks for them.
 func authenticates(request http.Header, response responseHead) bool {
-	for _, v := range request["Authorization"] {
-		if connectionScheme(v) {
-			return true
-		}
+	if slices.ContainsFunc(request["Authorization"], connectionScheme) {
+		return true
 	}
 	switch response.status {
 	case http.StatusUnauthorized:

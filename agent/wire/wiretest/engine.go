@@ -70,10 +70,9 @@ func (e *Engine) Serve(c net.Conn) {
 			_, err := io.WriteString(c, "HTTP/1.1 100 Continue\r\n\r\n")
 			return err
 		}}
-		var wrong wrongError
 		err := m.read()
 		m.seen.Whole = err == nil
-		if errors.As(err, &wrong) {
+		if wrong, ok := errors.AsType[wrongError](err); ok {
 			m.seen.Wrong = string(wrong)
 		}
 		e.record(m.seen)

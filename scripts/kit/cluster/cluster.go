@@ -69,7 +69,7 @@ func NewAgent(cfg Config, name, engine string, at Place) (*Agent, error) {
 	a.Process = &Process{Name: name, Log: filepath.Join(cfg.Dir, name+".log"), Env: cfg.Env}
 	a.Args = slices.Concat(at.Enter, []string{cfg.Binary, "agent", "--log-level", "warn"}, a.Own(),
 		[]string{"--api", at.API, "--door", at.Door, "--socket", a.Socket}, cfg.Flags)
-	for _, one := range strings.Fields(engine) {
+	for one := range strings.FieldsSeq(engine) {
 		a.Args = append(a.Args, "--engine", one)
 		if one != "none" {
 			a.engines++

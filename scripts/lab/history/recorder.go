@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"sync"
 	"time"
 )
@@ -186,12 +187,7 @@ func known(k Kind) bool {
 	if k == Lost || k == Back {
 		return true
 	}
-	for _, other := range Kinds() {
-		if k == other {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(Kinds(), k)
 }
 
 // names interns repeated strings, which saves memory in a long history.

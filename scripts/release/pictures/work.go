@@ -68,7 +68,7 @@ func (d *demonstration) work(ctx context.Context) error {
 	}
 	documents := []string{"sales", "sales", "inventory", "flights", "people"}
 	users := []string{"zoe"}
-	for _, name := range strings.Fields("ben carla david emma farid grace hugo ines jonas kira liam mona nils olga paul rosa sven tara") {
+	for name := range strings.FieldsSeq("ben carla david emma farid grace hugo ines jonas kira liam mona nils olga paul rosa sven tara") {
 		for initial := 'b'; initial <= 'x'; initial++ {
 			users = append(users, name+"."+string(initial))
 		}

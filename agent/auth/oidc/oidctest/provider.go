@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"net/url"
 	"sync"
@@ -93,9 +94,7 @@ func (p *Provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	case "/userinfo":
 		all := map[string]any{"sub": p.User["sub"]}
-		for name, value := range p.Info {
-			all[name] = value
-		}
+		maps.Copy(all, p.Info)
 		reply(w, http.StatusOK, all)
 	default:
 		http.NotFound(w, r)
@@ -150,9 +149,7 @@ func (p *Provider) token(w http.ResponseWriter, r *http.Request) {
 	}
 	now := p.Now()
 	claims := map[string]any{"iss": p.Issuer, "aud": p.ClientID, "nonce": l.nonce, "iat": now.Unix(), "exp": now.Add(time.Minute).Unix()}
-	for name, value := range l.user {
-		claims[name] = value
-	}
+	maps.Copy(claims, l.user)
 	reply(w, http.StatusOK, map[string]any{
 		"access_token": rand.Text(), "token_type": "Bearer", "expires_in": 60, "id_token": p.sign(claims),
 	})

@@ -320,8 +320,7 @@ type walker struct {
 func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 	name := filepath.Join(w.source, filepath.FromSlash(rel))
 	if err != nil {
-		var at *fs.PathError
-		if errors.As(err, &at) {
+		if at, ok := errors.AsType[*fs.PathError](err); ok {
 			err = &fs.PathError{Op: at.Op, Path: name, Err: at.Err}
 		}
 		return Unreadable(err)

@@ -36,7 +36,7 @@ func TestTablesAreAligned(t *testing.T) {
 	o := &Printer{}
 	o.Table([]string{"USER", "SEAT"}, [][]string{{"山田 太郎", "named"}, {"Mu\u0308ller", "named"}, {"👩\u200d💻", "named"}})
 	for line := range strings.Lines(o.String()) {
-		if at := strings.Index(line, "named"); at >= 0 && columnsOf(line[:at]) != 11 {
+		if before, _, ok := strings.Cut(line, "named"); ok && columnsOf(before) != 11 {
 			t.Errorf("Table printed %q, want the second column to start at 11", line)
 		}
 	}

@@ -3,6 +3,7 @@ package qliksense
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -34,9 +35,7 @@ func (e *Export) Add(file []byte) error {
 	}
 	now := *e
 	now.hosts = map[string]string{}
-	for name, host := range e.hosts {
-		now.hosts[name] = host
-	}
+	maps.Copy(now.hosts, e.hosts)
 	now.proxies, now.rules, now.served, now.left = slices.Clip(e.proxies), slices.Clip(e.rules), slices.Clip(e.served), slices.Clip(e.left)
 	now.tasks, now.events = slices.Clip(e.tasks), slices.Clip(e.events)
 	known := len(all) == 0

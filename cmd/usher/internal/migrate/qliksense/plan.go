@@ -250,7 +250,7 @@ func (p *planner) provider(v record, of, name string) {
 			*to = claim
 		}
 	}
-	for _, scope := range strings.Fields(v.text("oidcscope")) {
+	for scope := range strings.FieldsSeq(v.text("oidcscope")) {
 		if scope != "openid" && isToken(scope) && !slices.Contains(spec.Scopes, scope) {
 			spec.Scopes = append(spec.Scopes, scope)
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -29,8 +30,10 @@ func newRestartingAPI(t *testing.T) *restartingAPI {
 		r.answers[route] = func(*http.Request) answer { return answer{status: 200, body: f()} }
 	}
 	r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.StartLevel})
-	r.on("GET /v1/settings", api.List[api.Setting]{})
-	r.on("GET /v1/applications", api.List[api.Application]{})
+	r.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{{Name: "book\x1b[2J", Program: "book", Attempts: 3}}})
+	for _, empty := range strings.Fields("libraries grants users warnings settings applications tokens user-tokens join-tokens") {
+		r.on("GET /v1/"+empty, struct{}{})
+	}
 	r.on("GET /v1/status", api.Status{Node: api.Ref{ID: "a"}, Quorum: true, Servers: api.Servers{Voters: 3, Reachable: 3}})
 	respond("GET /v1/nodes", func() any { return api.List[api.Node]{Items: []api.Node{*r.nodes["c"], *r.nodes["b"], *r.nodes["a"]}} })
 	for _, name := range []string{"a", "b", "c"} {
@@ -123,6 +126,46 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 			t.Errorf("node restart %s exited with %d, restarted %q and said\n%s\nwant %d, %q and %q", tt.flags, code, got, said,
 				tt.code, tt.want, tt.said)
 		}
+	}
+}
+
+func TestRestartListsTheUpgradeStepsUntilTheClusterIsUpgraded(t *testing.T) {
+	const step, notes, restarts = "BEFORE THE UPGRADE: these programs", "upgrade-notes.md", "/restart"
+	unchanged := func(*restartingAPI) {}
+	upgraded := func(r *restartingAPI) { r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.FeatureLevel}) }
+	older := func(r *restartingAPI) { r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.StartLevel - 1}) }
+	operator := func(r *restartingAPI) {
+		r.on("GET /v1/join-tokens", refused(403, "forbidden", "this needs the role admin", ""))
+	}
+	last := func(r *restartingAPI) { r.installed["a"].Outdated, r.installed["c"].Outdated = false, false }
+
+	for _, tt := range []struct {
+		flags     string
+		prepare   func(*restartingAPI)
+		want, not []string
+	}{
+		{"--all --dry-run", unchanged, []string{"exit 0", "found 1 upgrade step", step, "book", notes}, []string{"POST /", "cannot check", "\x1b"}},
+		{"--all --dry-run --output json", unchanged, []string{"exit 0", `"id": "program_attempts"`, `"unchecked": []`}, []string{"POST /"}},
+		{"--all --dry-run", operator, []string{"exit 6", step, "cannot check the join tokens: this needs the role admin"}, nil},
+		{"--all --dry-run --output json", upgraded, []string{"exit 0", `"steps": []`}, []string{"/v1/tasks"}},
+		{"--all --dry-run", older, []string{"exit 1", step, "upgrade to 0.11.0 first"}, nil},
+		{"--all", unchanged, []string{"exit 2", step, "add --yes"}, []string{restarts}},
+		{"--all --yes", operator, []string{"exit 0", "cannot check the join tokens", "3 nodes restarted"}, nil},
+		{"--all --yes", upgraded, []string{"exit 0"}, []string{notes, "/v1/tasks"}},
+		{"b --yes", unchanged, []string{"exit 0"}, []string{notes}},
+		{"b --yes", last, []string{"exit 0", step}, nil},
+	} {
+		r := newRestartingAPI(t)
+		tt.prepare(r)
+		got := runCommand(t, newFixture(t), r.fakeAPI, strings.Fields("node restart "+tt.flags)...)
+		expectParts(t, tt.flags, got, tt.want, tt.not)
+	}
+
+	// A script keeps its standard output, and its log has the steps before the first restart.
+	_, out, said := newFixture(t).Do("--address", newRestartingAPI(t).URL, "node", "restart", "--all", "--yes", "--output", "json")
+	before, _, _ := strings.Cut(said, "[1/3]")
+	if !json.Valid([]byte(out)) || !strings.Contains(before, step) {
+		t.Errorf("a script got\n%s\nand the messages\n%s\nwant JSON, and the steps before the first restart", out, said)
 	}
 }
 

@@ -50,6 +50,7 @@ func TestRollingUpgrade(t *testing.T) {
 	withRelease(t, released.Latest().Name(), released.Latest(), func(ctx context.Context, u *upgradeCluster) {
 		users, level := u.users(ctx), u.release.Level
 		u.usher(ctx, u.old, u.Agents[0], "task", "add", "book", "--program", "book", "--trigger", "external")
+		u.usher(ctx, u.old, u.Agents[0], "user-token", "create", "ada", "--application", "wiki", "--group", "audit")
 		u.check(ctx, u.Agents[0], level)
 		for _, step := range []struct {
 			agent  int
@@ -66,6 +67,7 @@ func TestRollingUpgrade(t *testing.T) {
 			if runsOnce := book.Attempts == 1; runsOnce != (step.level >= fsm.LevelRunOnce) {
 				u.t.Errorf("at level %d, the stored program has %d attempts, want one only from level %d", step.level, book.Attempts, fsm.LevelRunOnce)
 			}
+			u.checkSteps(ctx, step.level)
 			for user, node := range users.nodesByUser(ctx) {
 				if was := before[user]; node != was && was != a.Name {
 					u.t.Errorf("upgrading %s moved %s from %s to %s, want the session to stay", a.Name, user, was, node)
@@ -75,6 +77,19 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		users.leave()
 	})
+}
+
+// checkSteps checks that every agent, whichever version it runs, supplies all that the list of upgrade steps needs.
+func (u *upgradeCluster) checkSteps(ctx context.Context, level uint32) {
+	u.t.Helper()
+	want := []string{"found 3 upgrade steps", "will get one:\n  book\n", "in their group:\n  book\n", "(ada in audit)"}
+	if level == fsm.FeatureLevel {
+		want = []string{"found 0 upgrade steps"}
+	}
+
+	for _, a := range u.Agents {
+		expectParts(u.t, "the steps through "+a.Name, u.usher(ctx, u.new, a, "node", "restart", "--all", "--dry-run"), want, nil)
+	}
 }
 
 // TestDataDirectoriesOfEveryReleaseOpen starts this version on the data directories of each release, in the ways that operators do.

@@ -38,6 +38,7 @@ func restartCommand(p *command.Program) *cli.Command {
 			command.DurationInRange(command.DurationFlag("total", "how long all nodes together wait for their users; each gets an equal "+
 				"share of the time that is left"), maxDrain),
 			command.DurationInRange(command.DurationFlag("healthy-within", "how long each node may take to come back; 7m by default"), maxDrain),
+			command.BoolFlag("dry-run", "only list the upgrade steps that concern this cluster, and restart nothing"),
 			command.YesFlag(),
 		},
 		Action: p.Action(command.Between(0, 1), nodeRestart),
@@ -62,6 +63,10 @@ func nodeRestart(c *command.Call) error {
 	if all && (c.CLI.Bool("self") || c.Arg(0) != "") {
 		return command.Usage("omit one of them", "--all cannot be given with NODE or --self")
 	}
+	if c.CLI.Bool("dry-run") {
+		return listUpgradeSteps(c)
+	}
+
 	var one api.Node
 	if !all {
 		name, err := nodeOrSelf(c)
@@ -110,6 +115,14 @@ func confirmRestarts(c *command.Call, only peer.ID) ([]api.Node, error) {
 	} else if len(targets) == 0 {
 		return nil, command.Failed("omit --address", "node %s is not in this cluster", only)
 	}
+
+	// The steps never refuse a restart, because each may be ignored for good reasons, and scripts with --yes must keep working.
+	if cluster.FeatureLevel < stepsLevel && (only == "" || rises) {
+		var steps output.Printer
+		checkUpgrade(c, cluster.FeatureLevel).print(&steps)
+		fmt.Fprintln(c.Stderr, steps.String())
+	}
+
 	announceRestarts(c, targets)
 	return targets, c.Confirm("%s", restartQuestion(targets, nodes.Items, rises))
 }

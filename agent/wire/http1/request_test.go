@@ -9,8 +9,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
-
-	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // refusal is a request that must be refused.
@@ -273,7 +271,9 @@ func TestValidRequestsAreParsedExactly(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := parseRequest(t, c.in, Limits{})
-			testkit.OK(t, err)
+			if err != nil {
+				t.Fatal(err)
+			}
 			want := plain
 			c.change(&want)
 			want.N = len(c.in)
@@ -315,8 +315,9 @@ func TestHopByHopIncludesHeadersNamedInConnection(t *testing.T) {
 	const in = get + "Connection: close, X-Named,,\r\nKeep-Alive: 3\r\nTE: trailers\r\nUpgrade: h2c\r\nProxy-Connection: x\r\n" +
 		"Transfer-Encoding: chunked\r\nx-named: y\r\nx-name: y\r\nX-Second: y\r\nTrailer: x\r\nconnection: x-second\r\n\r\n"
 	var r Request
-	_, err := r.Parse([]byte(in), Limits{})
-	testkit.OK(t, err)
+	if _, err := r.Parse([]byte(in), Limits{}); err != nil {
+		t.Fatal(err)
+	}
 	var kept []string
 	for i := range r.Len() {
 		if !r.HopByHop(i) {

@@ -285,7 +285,7 @@ var laterSpecs = map[uint32][]Spec{
 			"Headers of the forward-auth service's response that are passed to engines, such as Remote-User,Remote-Email. Clients " +
 				"cannot send these headers themselves."},
 		{"user.forward_hosts", TypeList, "", 0, 2 * kib, nil,
-			"Host names of the default application if user.source is forward-auth, such as bi.example.com. Requests for other hosts " +
+			"Host names of the default application and the host * if user.source is forward-auth, such as bi.example.com. Others " +
 				"are rejected, because the service would apply another site's rules to them."},
 		{"user.forward_timeout", TypeDuration, "5s", sec / 10, minute, nil,
 			"How long to wait for the forward-auth service before the user gets status 503."},

@@ -124,6 +124,38 @@ func TestForwardAuthIdentifiesUsersAtEveryDoor(t *testing.T) {
 	})
 }
 
+func TestForwardAuthRefusesAHostThatOnlyAnyHostMatchesUnlessItIsListed(t *testing.T) {
+	t.Parallel()
+	for _, prefix := range []string{"", "/doc/"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newClusterWithEngines(t, 1)
+			n := c.Node(1)
+			startAuthService(t, c.Cluster)
+			c.succeeds(n.API().PutApplication(t.Context(), "all", api.ApplicationSpec{
+				Hosts: []string{"*" + prefix, "wiki.example" + prefix, "*.labs.example" + prefix}, Engines: []string{"fake*"},
+				Settings: map[string]string{
+					"user.source": "forward-auth", "user.forward_url": "http://127.0.0.1:9091/verify", "user.forward_user_header": "X-Who",
+				},
+			}))
+			c.Settle()
+			if !c.warns(n, "user.forward_hosts is empty") {
+				t.Error("the status has no warning about user.forward_hosts, want one")
+			}
+
+			c.set("user.forward_hosts", "bi.example")
+			c.Settle()
+			for host, want := range map[string]int{
+				"WIKI.example.:8080": http.StatusOK, "a.labs.example": http.StatusOK, "bi.example": http.StatusOK,
+				"public.example": http.StatusNotFound, "labs.example": http.StatusNotFound, n.Host.IP(): http.StatusNotFound,
+			} {
+				if got := c.NewBrowser(n).OnHost(host).Get("/doc/sales", "Authorization", "ada x"); got.status != want {
+					t.Errorf("with the host *%s, %s gets %d, want %d", prefix, host, got.status, want)
+				}
+			}
+		})
+	}
+}
+
 func TestForwardAuthObeysEgressRestrictions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

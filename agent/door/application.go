@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/branding"
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
@@ -198,6 +199,15 @@ func (a *applications) at(host []byte) *Settings {
 // isNamed reports whether fsm.AnyHost must leave a result of lowerHost to others.
 func (a *ApplicationSettings) isNamed(name []byte) bool {
 	return slices.ContainsFunc(a.NamedHosts, func(pattern string) bool { return matchesName(pattern, name) })
+}
+
+// listsHost reports whether the application has a normalized host other than through fsm.AnyHost.
+func (a *ApplicationSettings) listsHost(name string) bool {
+	_, isOfDocument := a.DocumentHosts[name]
+	return isOfDocument || slices.ContainsFunc(a.Hosts, func(address string) bool {
+		host, _, _ := strings.Cut(address, "/")
+		return host != fsm.AnyHost && hostname.Matches(host, name)
+	})
 }
 
 // matchesName reports whether a host or a wildcard, such as *.example.com, matches a result of lowerHost.

@@ -42,7 +42,7 @@ var (
 // authService is a forward authentication service with the door's state for it.
 type authService struct {
 	*forwardauth.Service
-	hosts  []string // hosts of the default application
+	hosts  []string // hosts of the default application and of fsm.AnyHost
 	fields []string // the service's identity headers, normalized by foldName
 
 	damp     logs.Damper
@@ -50,7 +50,7 @@ type authService struct {
 }
 
 // UserService returns settings that authenticate each request with s. hosts are the lowercase host names of the default
-// application. Other applications use their own hosts.
+// application, and those that fsm.AnyHost may match. Other applications use their own hosts.
 func UserService(s *forwardauth.Service, hosts []string) UserSettings {
 	return UserSettings{service: &authService{Service: s, hosts: hosts, fields: IdentityHeaders(s.Fields()...).names}}
 }
@@ -62,8 +62,8 @@ func (s *authService) controlsHeader(name []byte) bool {
 }
 
 // hostForService returns the request's normalized host and reports whether it belongs to the application. The check matters because
-// services authorize by host and the default application gets all unclaimed hosts: a user could otherwise name a host for which the
-// service allows everyone.
+// services authorize by host, and the default application and fsm.AnyHost get all unclaimed hosts: a user could otherwise name a host
+// for which the service allows everyone.
 func (r *request) hostForService() (string, bool) {
 	name, port := string(r.client.host), ""
 	if at := strings.LastIndexByte(name, ':'); at > strings.LastIndexByte(name, ']') { // a colon inside an IPv6 address starts no port
@@ -77,9 +77,9 @@ func (r *request) hostForService() (string, bool) {
 	if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789.-_") != "" {
 		return "", false
 	}
-	own := r.set.Application.Name != "" || slices.ContainsFunc(r.set.User.service.hosts,
-		func(pattern string) bool { return hostname.Matches(pattern, name) })
-	return name + port, own
+
+	isListed := slices.ContainsFunc(r.set.User.service.hosts, func(pattern string) bool { return hostname.Matches(pattern, name) })
+	return name + port, isListed || r.set.Application.listsHost(name)
 }
 
 // authRequest builds the request to the service, or returns why the user's request is refused.

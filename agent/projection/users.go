@@ -87,13 +87,15 @@ func (p *Projection) newIdentifier(v fsm.View) *user.Identifier {
 type appView struct {
 	fsm.View
 	of string // " of application NAME" for messages; empty for the default application
+
+	hasAnyHost bool
 }
 
 // appViews returns a view for each application, starting with the default one.
 func appViews(v fsm.View) []appView {
-	out := []appView{{v, ""}}
+	out := []appView{{View: v}}
 	for _, a := range v.Applications() {
-		out = append(out, appView{v.For(a), " of application " + a.Name})
+		out = append(out, appView{v.For(a), " of application " + a.Name, a.HasAnyHost()})
 	}
 	return out
 }
@@ -306,6 +308,8 @@ func forwardAuthProblem(own appView) string {
 		return "user.source" + own.of + " is forward-auth, but " + forwardURL + " is not set, so all users are rejected"
 	case own.of == "" && len(fsm.UserForwardHosts.In(own.View)) == 0:
 		return "user.source is forward-auth, but " + forwardHosts + " is empty, so the default application rejects all users"
+	case own.hasAnyHost && len(fsm.UserForwardHosts.In(own.View)) == 0:
+		return "user.source" + own.of + " is forward-auth, but " + forwardHosts + " is empty, so its host * rejects all users"
 	}
 	return ""
 }

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"encoding/base64"
 	"net/http"
 	"slices"
 	"strings"
@@ -170,6 +171,52 @@ func TestStartingDoorHoldsCredentialsUntilItHasCaughtUpOrTwoSecondsHavePassed(t 
 		}
 		if status, _ := get(valid.Secret); status != http.StatusOK {
 			t.Errorf("without a quorum, a valid token gets %d", status)
+		}
+	})
+}
+
+func TestStartingDoorRefusesARevokedTokenHoweverItIsPresented(t *testing.T) {
+	t.Parallel()
+	keys := keyFile(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3)
+		ctx, client, n := t.Context(), c.Node(1).API(), c.Node(3)
+		for _, s := range [][2]string{
+			{"user.source", "sign-in"}, {"user.jwt_keys", keys}, {"user.jwt_algorithms", "HS256"}, {"user.jwt_issuer", "corp"},
+			{"user.jwt_audience", "bi"},
+		} {
+			set(t, c.Node(1), s[0], s[1])
+		}
+		signed := signedToken(t, map[string]any{"sub": "ada", "iss": "corp", "aud": "bi"})
+		basic := func(pair string) string { return "Basic " + base64.StdEncoding.EncodeToString([]byte(pair)) }
+
+		for way, header := range map[string]func(token string) (name, value string){
+			"a bearer token": func(token string) (string, string) { return "Authorization", "Bearer " + token },
+			"a password":     func(token string) (string, string) { return "Authorization", basic("ada:" + token) },
+			"a name":         func(token string) (string, string) { return "Authorization", basic(token + ":") },
+			"its own header": func(token string) (string, string) { return "X-Usher-Token", token },
+			"a signed token": func(string) (string, string) { return "Authorization", "Bearer " + signed },
+		} {
+			set(t, c.Node(1), "sign_in.jwt", "true")
+			token := must(client.CreateUserToken(ctx, api.UserTokenSpec{User: "ada"}))
+			name, value := header(token.Secret)
+			expect := func(want int) {
+				if got := c.NewBrowser(n).Get("/doc/sales", "Accept", "*/*", name, value).status; got != want {
+					t.Errorf("%s gets %d, want %d", way, got, want)
+				}
+			}
+			c.Settle()
+			expect(http.StatusOK)
+
+			n.Stop()
+			c.WaitCentral(n)
+			c.succeeds(client.RevokeUserToken(ctx, token.ID))
+			set(t, c.Node(1), "sign_in.jwt", "false")
+			c.Net.SetDelay(20 * time.Millisecond)
+			n.Start()
+			expect(http.StatusUnauthorized)
+			c.Net.SetDelay(0)
+			n.WaitReady()
 		}
 	})
 }

@@ -17,11 +17,19 @@ func (d *Door) awaitState() {
 	<-d.life.starting.Done()
 }
 
-// hasCredential reports whether a request may have a sign-in cookie or a user token. It comes before the request is read, which needs
-// the settings that are awaited.
+// hasCredential reports whether a request may have a sign-in cookie or a program's token. It comes before the request is read, which
+// needs the settings that are awaited.
 func hasCredential(q *http1.Request) bool {
+	var r request // only for its scratch space
 	for i := range q.Len() {
 		if bytes.Contains(q.Value(i), []byte(cookie.Pass)) || bytes.Contains(q.Value(i), []byte(userTokenPrefix)) {
+			return true
+		}
+
+		// Basic authentication encodes the token. A signed token has no prefix of ours, but the settings that admit it may have changed.
+		token := r.tokenIn(q.Value(i))
+		isSigned := bytes.Count(token, []byte(".")) == 2
+		if isSigned || bytes.HasPrefix(token, []byte(userTokenPrefix)) {
 			return true
 		}
 	}

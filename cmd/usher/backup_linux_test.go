@@ -49,6 +49,38 @@ func TestBackupIsIncompleteWhileAWritableReplicaIsDown(t *testing.T) {
 	})
 }
 
+func TestDrillStartsTheEngineForAppsOnlyIfAsked(t *testing.T) {
+	var key, token string
+	dir := filepath.Join(t.TempDir(), "backup")
+	inBackupSite(t, func(s *backupSite) {
+		s.dir, key, token = dir, s.Recovery.Reveal(), s.Token
+		s.expect(s.Node(1), "library add apps", 0)
+		time.Sleep(10 * time.Second)
+		s.put("apps/sales/usher-app.yaml", "keep: 1")
+		s.expect(s.Node(1), "backup $DIR", 0)
+	})
+
+	const (
+		entry   = "apps=http://127.0.0.1:3900" // Without an engine, the node would get no libraries.
+		started = "<enable usher-apps><start usher-apps><enable usher><start usher>]"
+		held    = "[<disable usher-apps><stop usher-apps><stop usher-apps><enable usher><start usher>]"
+	)
+	for _, test := range []struct{ flags, file, want string }{
+		{"--yes", "", started},
+		{"--drill --apps", "", started},
+		{"--drill", "", held},
+		{"--drill", "engines: ['" + entry + "']\n", held},
+	} {
+		p := newPackaged(t, test.file)
+		p.Vars["USHER_RECOVERY_KEY"], p.Vars["USHER_TOKEN"] = key, token
+		p.agent.on("GET /v1/libraries", api.List[api.Library]{})
+		p.expect(t, "restore "+dir+" "+test.flags, 0, test.want, entry)
+		if got := strings.Contains(p.Out.String(), "usher service start --apps"); got != (test.want == held) {
+			t.Errorf("restore %s says how to start the apps: %t, want the opposite", test.flags, got)
+		}
+	}
+}
+
 func TestScheduleChangesTheMachineOnlyAfterAsking(t *testing.T) {
 	p, cluster := newPackaged(t, ""), newRestartingAPI(t)
 	p.machine.id, p.Vars["USHER_ADDRESS"], p.host.DropIns = "a", cluster.URL, filepath.Join(t.TempDir(), "usher.service.d")

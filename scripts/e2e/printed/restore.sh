@@ -104,4 +104,7 @@ restore() {
   on=4 run_command 'sudo usher node set n4 --tags vault'
   on=4 follow operate/backup 'Test a backup'
   expect "the drill is on hold" warns 4 '.code == "cluster_held"'
+  expect "the drill has the app's data" guest 4 grep -rqw visit1 /srv/usher/app-data
+  expect "the drill runs no apps" fails guest 4 systemctl is-active usher-apps
+  on=4 run_command 'sudo usher service start --apps'
 }

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 	"slices"
@@ -21,6 +22,7 @@ func (h *Host) PlanRestoredStart(c *cli.Context, cfg config.Config, hasApps bool
 
 	// The node's own file, if it has been brought back, says whether this machine ran apps.
 	ranApps := slices.Contains(cfg.Engines, appsEntry) || hasApps && len(cfg.Engines) == 0
+	holdsApps := c.Bool("drill") && !c.Bool("apps")
 	if ranApps && !c.IsSet("apps") && !h.Facts.Windows {
 		_ = c.Set("apps", "true") // The command has this flag.
 	}
@@ -29,7 +31,20 @@ func (h *Host) PlanRestoredStart(c *cli.Context, cfg config.Config, hasApps bool
 	if err != nil {
 		return nil, err
 	}
-	return s.run, nil
+	if !holdsApps || !hasAppsEngine(s.nodeFile.new) || h.Facts.Windows {
+		return s.run, nil
+	}
+
+	// Apps would act with the original's secrets. Their engine stays in the node's file, because only a node with an engine gets libraries.
+	s.withApps = false
+	_ = c.Set("apps", "false")
+	return func(ctx context.Context) error {
+		// An earlier cluster on this machine may have left the engine running.
+		if err := cmp.Or(h.Manage(ctx, "disable", appsUnit), h.Manage(ctx, "stop", appsUnit)); err != nil {
+			return err
+		}
+		return s.run(ctx)
+	}, nil
 }
 
 // PrintRestored prints the cluster that usher restore has created, and what remains to be done.
@@ -55,4 +70,8 @@ func (h *Host) PrintRestored(o *output.Printer, c *cli.Context, a InitResult) {
 		h.printJoining(o, line, a.JoinToken, a.JoinUses, a.JoinExpires)
 	}
 	printAfterRestore(o, a)
+
+	if a.Drill && c.IsSet("apps") && !c.Bool("apps") {
+		o.Line("\nThe engine for apps is stopped, because apps would use the original's secrets. To start it:\n\n  sudo usher service start --apps")
+	}
 }

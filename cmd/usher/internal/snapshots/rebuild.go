@@ -29,7 +29,7 @@ const (
 
 func restoreCommand(h *machine.Host) *cli.Command {
 	flags := append(newClusterFlags(), recoveryKeyFlag(), command.YesFlag(), command.BoolFlag("apps",
-		"start the engine for apps; the default if the backup has apps, unless this node has other engines"))
+		"start the engine for apps; the default if the backup has apps, except with --drill or other engines"))
 	return &cli.Command{
 		Name: "restore", Usage: "rebuild a lost cluster from a backup, with this machine as its first node", ArgsUsage: "DIR",
 		Description: "Restores the state from the newest complete backup in DIR, starts the service, and restores every library. " +

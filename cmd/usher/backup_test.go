@@ -118,9 +118,14 @@ func (s *backupSite) lose() *clustertest.Node {
 // rebuild restores the cluster on a new machine that has the tag of n2, and returns it.
 func (s *backupSite) rebuild(code int, texts ...string) *clustertest.Node {
 	s.T.Helper()
+	return s.rebuildFrom("$DIR", code, texts...)
+}
+
+func (s *backupSite) rebuildFrom(path string, code int, texts ...string) *clustertest.Node {
+	s.T.Helper()
 	n := s.lose()
 	n.Name, n.Config.Node.Name = "n2", "n2"
-	s.expect(n, "restore $DIR --yes", command.ExitIncomplete, "the libraries need a running agent")
+	s.expect(n, "restore "+path+" --yes", command.ExitIncomplete, "the libraries need a running agent")
 	n.Start()
 	n.WaitReady()
 	s.expect(n, "restore $DIR", code, texts...)
@@ -209,7 +214,7 @@ func TestBackupVerifyDoesNotLinkADamagedFile(t *testing.T) {
 	})
 }
 
-func TestPartialBackupDeletesNoneAndIsSkippedByRestore(t *testing.T) {
+func TestPartialBackupDeletesNoneAndRestoreLeavesTheChoiceToTheOperator(t *testing.T) {
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		s.JoinNode(s.Add())
@@ -223,8 +228,26 @@ func TestPartialBackupDeletesNoneAndIsSkippedByRestore(t *testing.T) {
 			s.T.Fatalf("the directory has %q, want both backups", got)
 		}
 
-		s.expect(s.Add(), "restore $DIR --drill", command.ExitIncomplete, "skipping", "it lacks files of library secret", "This is a drill")
-		s.expectFolder(s.rebuild(0), "secret", map[string]string{"s": "s1"})
+		both, spare := s.named("*.usher-snapshot"), s.Add()
+		s.expect(spare, "restore $DIR --drill", command.ExitUsage, "it lacks files of library secret", both[0], both[1])
+		s.expect(spare, "restore "+both[0]+" --drill", command.ExitIncomplete, "This is a drill")
+		s.expectFolder(s.rebuildFrom(both[0], 0), "secret", map[string]string{"s": "s1"})
+	})
+}
+
+func TestRestoreDoesNotDropNewerWorkForOneMissingFile(t *testing.T) {
+	t.Parallel()
+	inBackupSite(t, func(s *backupSite) {
+		s.expect(s.Node(1), "backup $DIR", 0)
+		s.put("docs/a", "a2")
+		s.put("secret/s", "s2")
+		s.expect(s.Node(1), "backup $DIR", 0)
+		testkit.OK(s.T, os.Remove(s.named("libraries/secret/*/files/s")[1]))
+
+		all := s.named("*.usher-snapshot")
+		s.expect(s.Add(), "restore $DIR --yes", command.ExitUsage, all[0], all[1])
+		n := s.rebuildFrom(all[1], command.ExitIncomplete, "library secret")
+		s.expectFolder(n, "docs", map[string]string{"a": "a2", "b": "b1"})
 	})
 }
 
@@ -237,13 +260,10 @@ func TestRestoreSkipsDamagedBackupsAndNamesACorruptFile(t *testing.T) {
 		s.put("docs/a", "a3")
 		s.expect(s.Node(1), "backup $DIR", 0)
 		testkit.OK(s.T, os.Truncate(s.named("*.usher-snapshot")[2], 1000))
-		for _, name := range s.named("libraries/docs/*/files/a")[1:] {
-			testkit.OK(s.T, os.Remove(name))
-		}
 		commandtest.PutFile(s.T, s.named("libraries/secret/*/files/s")[0], "xx", 0o600)
 
 		n := s.rebuild(command.ExitIncomplete, "another backup of the damaged")
-		s.expectFolder(n, "docs", map[string]string{"a": "a1", "b": "b1"})
+		s.expectFolder(n, "docs", map[string]string{"a": "a2", "b": "b1"})
 	})
 }
 

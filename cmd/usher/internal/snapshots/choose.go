@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -38,6 +39,19 @@ type choice struct {
 	snapshot.Stored
 	libraries []string // those that have files
 	skipped   []string // why each newer backup is not used
+
+	newest snapshot.Stored // the newest backup that can be read
+}
+
+// refuseLoss fails if the choice would drop changes that a newer, incomplete backup has. Only the operator can weigh those against the
+// files that it lacks.
+func (c choice) refuseLoss() error {
+	if c.newest.Header.Revision <= c.Header.Revision {
+		return nil
+	}
+	return command.Usage("specify one of the two files instead of the directory",
+		"the newest backup, %s, lacks files, and the newest complete one, %s, lacks all changes since %s",
+		c.newest.File, c.File, c.Header.Taken.Format(time.RFC3339))
 }
 
 // choose returns the newest complete backup, or else the newest one that can be read. librariesOf returns the libraries with files.
@@ -52,7 +66,7 @@ func choose(all []snapshot.Stored, librariesOf func(snapshot.Stored) ([]string, 
 			return choice{}, unreadableSnapshot(s.File, flaw)
 		}
 		if fallback == nil && flaw == nil {
-			fallback = &choice{s, libraries, slices.Clone(skipped)}
+			fallback = &choice{s, libraries, slices.Clone(skipped), s}
 		}
 
 		for _, name := range libraries {
@@ -61,7 +75,7 @@ func choose(all []snapshot.Stored, librariesOf func(snapshot.Stored) ([]string, 
 			}
 		}
 		if flaw == nil && s.Header.ClusterID == fallback.Header.ClusterID {
-			return choice{s, libraries, skipped}, nil
+			return choice{s, libraries, skipped, fallback.Stored}, nil
 		} else if flaw != nil {
 			skipped = append(skipped, fmt.Sprintf("skipping %s: %v", s.File, flaw))
 		}

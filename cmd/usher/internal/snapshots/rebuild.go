@@ -32,8 +32,8 @@ func restoreCommand(h *machine.Host) *cli.Command {
 		"start the engine for apps; the default if the backup has apps, except with --drill or other engines"))
 	return &cli.Command{
 		Name: "restore", Usage: "rebuild a lost cluster from a backup, with this machine as its first node", ArgsUsage: "DIR",
-		Description: "Restores the state from the newest complete backup in DIR, starts the service, and restores every library. " +
-			"DIR was written by usher backup, or is a node's snapshot_dir. To use another of its backups, name that one's snapshot " +
+		Description: "Restores the state from the newest backup in DIR, starts the service, and restores every library. " +
+			"DIR was written by usher backup, or is a node's snapshot_dir. To choose one of its backups, name that one's snapshot " +
 			"file instead.\n\n" +
 			"The cluster gets a new identity, so the other machines join again. If a library has no replica yet, the command " +
 			"exits with 6; run it again when one has joined.",
@@ -105,6 +105,9 @@ func (r *rebuild) createNode(ctx context.Context, all []snapshot.Stored) error {
 	}
 	for _, text := range slices.Concat(r.from.skipped, r.from.Lacks()) {
 		fmt.Fprintln(r.Stderr, "warning: "+output.Printable(text))
+	}
+	if err := r.from.refuseLoss(); err != nil {
+		return err
 	}
 
 	start, err := r.PlanRestoredStart(r.cli, r.cfg, slices.Contains(r.from.libraries, api.AppsLibrary))

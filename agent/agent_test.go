@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/group"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -21,6 +22,7 @@ import (
 // A node that has run at 10.0.0.1 is restarted while a file or its address is missing, or its data directory is locked. New must wait up
 // to addressWait for the address. If New fails, the error must not be permanent, so that a supervisor tries again.
 func TestStartWaitsForAddressesAndMarksErrorsRetryable(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, func(t *testing.T) {
 		cfg, o := newNode(t)
 		noCertificate := cfg
@@ -151,6 +153,7 @@ func TestAverageCPULoadConvergesToAConstantLoad(t *testing.T) {
 // A new node is in the state before gossip knows it. It must not count as having been lost ever since this agent started, or its seats
 // would be reclaimed immediately.
 func TestNodeIsNotCountedAsLostForTheTimeBeforeItJoined(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, func(t *testing.T) {
 		withAgent(t, func(a *Agent) {
 			started := a.running.Load().backend.started

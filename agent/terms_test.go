@@ -12,9 +12,11 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 func TestTermsNameFilesAndIdentifiersThatExist(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	names := matchesIn(t, "terms.md", "`([^`]+)`")
 	for _, match := range names {
 		name := match[1]

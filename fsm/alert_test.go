@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -45,6 +46,7 @@ func (r *recorder) causes(key string, areStored bool) {
 }
 
 func TestAlertsStayQueuedUntilEveryReceiverHasThem(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	r := newRecorder(t, t.TempDir())
 	r.dir, r.next = "testdata/level-9", 1<<36
 	r.restore("end.snapshot.gz")

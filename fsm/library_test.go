@@ -59,6 +59,7 @@ func TestFoldPathIgnoresCaseButNotAccents(t *testing.T) {
 }
 
 func TestRandomPublicationsMatchAModel(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		r := newReplica(t).init()

@@ -37,6 +37,7 @@ func problemCode(err error) api.Code {
 }
 
 func TestLicenseIsAppliedReplacedAndRemoved(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, testLicenseIsAppliedReplacedAndRemoved)
 }
 
@@ -91,6 +92,7 @@ func testLicenseIsAppliedReplacedAndRemoved(t *testing.T) {
 }
 
 func TestOnlyLicenseManagersSeeTheControlNumber(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, testOnlyLicenseManagersSeeTheControlNumber)
 }
 
@@ -135,6 +137,7 @@ func longLicense() string {
 }
 
 func TestMalformedOrUntrustedLicenseIsRejected(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, testMalformedOrUntrustedLicenseIsRejected)
 }
 
@@ -193,6 +196,7 @@ func testMalformedOrUntrustedLicenseIsRejected(t *testing.T) {
 
 // An expiry at the Unix epoch must not be mistaken for stamp 0, which means "never".
 func TestLicenseEndingAtTheUnixEpochIsExpired(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, testLicenseEndingAtTheUnixEpochIsExpired)
 }
 
@@ -219,6 +223,7 @@ func testEdgeNodeRefusesToApplyALicense(t *testing.T) {
 
 // This test also checks that the newer of two clusters with the same license refuses new sessions if it is configured to.
 func TestDuplicateLicenseWarningNamesTheOtherCluster(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, testDuplicateLicenseWarningNamesTheOtherCluster)
 }
 
@@ -239,6 +244,7 @@ func testDuplicateLicenseWarningNamesTheOtherCluster(t *testing.T) {
 }
 
 func TestLicenseNotesExplainUnknownAttributesAndAliases(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, testLicenseNotesExplainUnknownAttributesAndAliases)
 }
 
@@ -271,6 +277,7 @@ func testLicenseNotesExplainUnknownAttributesAndAliases(t *testing.T) {
 }
 
 func TestQlikSenseLicenseLimitsSeatsButNotNodes(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, testQlikSenseLicenseLimitsSeatsButNotNodes)
 }
 
@@ -428,6 +435,7 @@ func TestLicenseWarningAppearsInBothTheStatusAndTheLicenseDetails(t *testing.T) 
 }
 
 func TestExpiredLicenseHasNoSeatWarnings(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, testExpiredLicenseHasNoSeatWarnings)
 }
 

@@ -501,6 +501,7 @@ func TestChangeReleasesBlockingQueriesOnlyAFewAtATime(t *testing.T) {
 // TestSlowReadersDoNotKeepOthersWaiting checks that clients are still served while more than rest.MaxResponding others do not read
 // their responses.
 func TestSlowReadersDoNotKeepOthersWaiting(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()

@@ -41,7 +41,6 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 		"POST /v1/tasks/preview":            `{"document": "sales", "tag": "dmz", "every": "2h"}`,
 		"PUT /v1/tasks/{name}":              `{"document": "sales", "every": "2h", "triggers": ["external"]}`,
 		"PUT /v1/secrets/{name}":            `{"value": "x"}`,
-		"POST /v1/certificates":             sampleCertificate(r.t),
 		"PUT /v1/applications/{name}":       `{"hosts": ["sales.example"], "engines": ["sales*"]}`,
 		"PUT /v1/providers/{name}":          `{"issuer": "https://corp.example", "client_id": "usher", "allow": ["everybody"]}`,
 		"POST /v1/providers/{name}/use":     `{"url": "https://sales.example"}`,
@@ -81,6 +80,9 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 		"POST /v1/warnings/silence":     `{"id": "task_failed/fails", "for": "1h"}`,
 		"PUT /v1/receivers/{name}":      `{"address": "https://hooks.example/a"}`,
 	}[rt.Method+" "+rt.Pattern]
+	if rt.Method+" "+rt.Pattern == "POST /v1/certificates" { // Making one for every request would take seconds.
+		body = sampleCertificate(r.t)
+	}
 	return request{method: rt.Method, path: path, body: body}
 }
 

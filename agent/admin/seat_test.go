@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -207,6 +208,7 @@ func testSeatGroupsCountUsersAndWarnIfIneffective(t *testing.T) {
 }
 
 func TestLicenseRoleAssignsALongListAndReadsItInPages(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, func(t *testing.T) {
 		r, ctx := newTestCluster(t), t.Context()
 		r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;3000")

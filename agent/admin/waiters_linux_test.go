@@ -156,6 +156,7 @@ func needDescriptors(t testing.TB, n int) {
 // TestManyWaitersNeedTwoGoroutinesEach has many clients wait on blocking queries and event streams. It checks that each
 // takes at most two goroutines, and that a change only wakes the clients that it affects.
 func TestManyWaitersNeedTwoGoroutinesEach(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	n := testtier.Size(100, 2_000)
 	needDescriptors(t, n)
 	for _, kind := range []string{"queries", "streams"} {

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
@@ -62,6 +63,7 @@ func (s *testCluster) crowd(nd *node) {
 }
 
 func TestReturningUserGetsFormerEngineOnlyIfItMayServeThem(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	expire := func(*testCluster, *node, *visitor) { time.Sleep(2 * testIdle) }
 	affinity := func(d time.Duration) func(*testCluster, *node, *visitor) {
 		return func(s *testCluster, _ *node, _ *visitor) { s.change(func(c *Settings) { c.Session.Affinity = d }) }
@@ -291,6 +293,7 @@ func TestLastingCookieIsHiddenFromEnginesAndKeepsTheFastPath(t *testing.T) {
 }
 
 func TestSessionsWaitForAStoppedAgentOnlyIfItsEngineKeepsTheirWork(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	only := func(nd *node) map[peer.EngineID]bool { return map[peer.EngineID]bool{nd.engine.id: true} }
 	for name, tt := range map[string]struct {
 		change func(*peers.Directory, *node)
@@ -381,6 +384,7 @@ func TestReturningUserWaitsForTheFirstProbeAfterARestart(t *testing.T) {
 }
 
 func TestUsersWaitUntilARestartedAgentKnowsItsEnginesButOnlyForTheHold(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, late := range []time.Duration{testHold / 2, 3 * testHold} {
 		for name, v := range map[string]*visitor{"cookie": {}, "restarted browser": {}, "key": {key: "k", program: true}} {
 			t.Run(fmt.Sprint(name, " ", late), func(t *testing.T) {

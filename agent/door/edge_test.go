@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/edge"
@@ -169,6 +170,7 @@ func TestEdgeHidesInternalAddress(t *testing.T) {
 }
 
 func TestEdgePrefersActiveDoors(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	bubbleWith(t, 2, forEdges(t, "grafana"), func(s *testCluster) {
 		defer s.startEdge()()
 		s.publish(true, false)

@@ -213,6 +213,7 @@ func TestLimitsOfAConnectionAreRecorded(t *testing.T) {
 }
 
 func TestEndingsAreCountedButRecordedOnlyOncePerPage(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	var got endings
 	bubbleWith(t, 1, got.configure, func(s *testCluster) {
 		nd, ada, absent := s.nodes[0], s.byTimedToken("ada/24h"), s.browser()

@@ -268,6 +268,7 @@ func (v *repeatClient) allocations() float64 {
 }
 
 func TestFastPathAllocatesNothing(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	for i, names := range []document.Names{{}, {IgnoreCase: true}, {}, {}, {}, {}, {}, {}} {
 		settings := DefaultSettings()

@@ -449,6 +449,7 @@ func TestFirstRequestWithValidCookieTakesFastPath(t *testing.T) {
 }
 
 func TestFastAndSlowPathsForwardIdenticalRequestsAndResponses(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	places := []string{"local", "remote behind a proxy", "remote", "local behind a proxy"}
 	for _, where := range testtier.Size(places[:2], places) {
 		t.Run(where, func(t *testing.T) {

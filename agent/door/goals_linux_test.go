@@ -117,6 +117,7 @@ func rawWebSocket(tb testing.TB, to string) (fd int) {
 
 // TestIdleWebSocketsNeedNoGoroutines checks that the door parks idle cleartext WebSockets in its event loops.
 func TestIdleWebSocketsNeedNoGoroutines(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	n := testtier.Size(100, 1000)
 	p, open := idleWebSockets(t, n)
 	goroutines := occupiedGoroutines(t)

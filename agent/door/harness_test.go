@@ -338,6 +338,7 @@ func (s *testCluster) directory(self *node) *peers.Directory {
 		return nil
 	}
 	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}}
+	dir.Engines = make([]placement.Candidate, 0, len(s.nodes))
 	for _, nd := range s.nodes {
 		status, state := s.status[nd.id], s.state[nd.id]
 		if status == "" || nd == self {
@@ -353,7 +354,9 @@ func (s *testCluster) directory(self *node) *peers.Directory {
 		if l.Health == "" {
 			l.Health = peer.Healthy
 		}
-		dir.Documents[nd.engine.id] = l.Documents
+		if l.Documents != nil {
+			dir.Documents[nd.engine.id] = l.Documents
+		}
 		dir.Engines = append(dir.Engines, placement.Candidate{
 			Engine: nd.engine.id, NodeName: nd.name, Weight: 100, State: state, Status: status, Health: l.Health, Busy: l.Busy,
 			Load: placement.Load{Sessions: l.Sessions, Usage: l.Usage, Permille: -1}, MaxSessions: nd.engine.MaxSessions(),

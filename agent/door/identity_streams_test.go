@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // byToken makes the cookie id identify users, and returns a browser with a token for ada that expires after life.
@@ -175,6 +176,7 @@ func TestPreflightsPassOnlyIfEnabledAndRevealNoContent(t *testing.T) {
 }
 
 func TestOnlyAProxysTokenKeepsAStreamBeyondItsExpiry(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	const tokenLife, streamLife = time.Minute, time.Hour
 	for _, tt := range []struct {
 		name, header, trusted string

@@ -274,6 +274,7 @@ func TestSessionStaysIfMoveTargetIsUnreachable(t *testing.T) {
 // TestRequestsFollowMovesDuringNetworkFaults moves sessions while connections between agents fail and users send requests to all
 // doors. Every served request must reach the target of the last successful move, whichever cookie it has.
 func TestRequestsFollowMovesDuringNetworkFaults(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, seed := range testtier.Size([]uint64{29, 84}, []uint64{0, 1, 29, 84, 98, 138}) {
 		bubble(t, 4, func(s *testCluster) {
 			s.net.SetDelay(time.Millisecond)

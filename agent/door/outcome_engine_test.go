@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/page"
@@ -273,6 +274,7 @@ func (s scene) play(c outcomeCase) {
 }
 
 func TestFiguresAgreeWithWhatTheClientSaw(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, cases := range []map[string]outcomeCase{engineCases(), refusalCases()} {
 		for name, c := range cases {
 			t.Run(name, func(t *testing.T) {

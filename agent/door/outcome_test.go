@@ -18,6 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/node/stats"
 )
@@ -150,6 +151,7 @@ func TestOnlyServedRequestsAreCountedForSessionAndEngine(t *testing.T) {
 }
 
 func TestOwnerCountsEachRequestOfItsEngineOnceForFiveMinutes(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		b := s.severalAt(at, owner, 1)[0]
 		defer b.closeConnections()
@@ -385,6 +387,7 @@ func TestEachDocumentIsAuditedOncePerSession(t *testing.T) {
 }
 
 func TestSignInsAndRefusalsAreAudited(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	var told records
 	signInBubbleWith(t, 1, told.at, func(s *signInCluster) {
 		b := s.browser()

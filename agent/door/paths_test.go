@@ -98,6 +98,7 @@ func TestOnlySmallRequestsSkipTheDialQueueDuringWebSocketBurst(t *testing.T) {
 }
 
 func TestReachabilityProbeSucceedsDespiteFullDialQueueAndDeadTrunk(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	duringBurstOfWebSockets(t, func(c *trunkCluster) {
 		c.users[0].ok(c.nodes[0], "/") // opens the trunk
 		c.line.lost.Store(1)

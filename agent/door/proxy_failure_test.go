@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/ending"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -92,6 +93,7 @@ func TestConcurrentRequestsMoveToTheSameEngine(t *testing.T) {
 
 // A load balancer may spread a browser's requests over all doors, and each door chooses an engine for the lost session.
 func TestRequestsAtSeveralDoorsMoveToTheSameEngine(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, lose := range map[string]func(*testCluster, *node){
 		"the node is killed": (*testCluster).kill,
 		"the engine dies":    func(_ *testCluster, nd *node) { nd.engine.die() },

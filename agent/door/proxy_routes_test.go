@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/routes"
@@ -40,6 +41,7 @@ func shareEngine(dir *peers.Directory) {
 // A node that was cut off takes both the server and the other node for lost. Gossip can report the other node's return at any point of a
 // request, so the test tries each reading of the directory.
 func TestUserKeepsSharedServerAtANodeThatWasCutOff(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, tt := range map[string]cutOffCase{
 		"the node's report lags behind its probes": {health: peer.Unhealthy, idle: 4 * testIdle},
 		"the server may be restarting":             {health: peer.Dead, idle: 4 * testIdle},

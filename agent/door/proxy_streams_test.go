@@ -98,6 +98,7 @@ func (w *webSocketClient) say(t *testing.T, text string) {
 }
 
 func TestWebSocketIsProxiedAndKeepsSessionAlive(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, where := range []string{"local", "remote"} {
 		t.Run(where, func(t *testing.T) {
 			bubble(t, 3, func(s *testCluster) {
@@ -181,6 +182,7 @@ func TestEnginesWebSocketRefusalReachesTheUser(t *testing.T) {
 }
 
 func TestWebSocketThatTheDoorEndsIsToldToReconnect(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	cases := []struct {
 		name string
 		do   func(s *testCluster, owner *node)
@@ -278,6 +280,7 @@ func TestShutdownWaitsForWebSockets(t *testing.T) {
 }
 
 func TestIdleWebSocketClosesAfterTimeout(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	bubble(t, 2, func(s *testCluster) {
 		s.change(func(c *Settings) { c.Traffic.WebSocketIdle = 5 * time.Minute })
 		b, owner := s.bound()

@@ -359,6 +359,7 @@ func (l *transcript) read(resp *http.Response) {
 
 // An engine may pause during any kind of response while the client stays connected.
 func TestEngineMayPauseDuringAnyResponse(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	pause := testtier.Size(6*time.Minute, 20*time.Minute) // Both exceed the default timeout for the header section.
 	localAndRemote(t, func(t *testing.T, s *testCluster, b *browser, at, owner *node) {
 		part := strings.Repeat("x", 40_000)

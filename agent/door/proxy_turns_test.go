@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 func TestHTTP2UploadWaitsForItsTurnOnlyWhileItsConnectionSendsAnother(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	const size, pieces = 1 << 20, 128
 	for _, isRemote := range []bool{false, true} {
 		for othersSend, want := range map[bool]int{true: http.StatusOK, false: http.StatusRequestTimeout} {

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -269,6 +270,7 @@ func FuzzSplitCookies(f *testing.F) {
 // TestRequestsAreReadTheSameWithAndWithoutCookieCache checks that the connection's cookie cache never changes a result, for any
 // cookies and any change of settings, grants or sign-outs.
 func TestRequestsAreReadTheSameWithAndWithoutCookieCache(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	sets := []*Settings{DefaultSettings(), DefaultSettings(), DefaultSettings(), DefaultSettings()}
 	for i, to := range []string{"user:ada", "user:ben"} {
 		sets[i].SignIn = &signin.Settings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Hosts: []string{"other"}}

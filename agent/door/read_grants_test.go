@@ -172,6 +172,7 @@ func TestNoURLSpellingBypassesGrantsOverHTTP2(t *testing.T) {
 
 // TestGroupGrantsApplyAtEveryDoor checks that group grants apply at every door, and that a denial names the user and what to do.
 func TestGroupGrantsApplyAtEveryDoor(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	signInBubble(t, 2, func(s *signInCluster) {
 		b := s.browser()
 		defer b.closeConnections()
@@ -213,6 +214,7 @@ func TestGroupGrantsApplyAtEveryDoor(t *testing.T) {
 // TestGroupChangesReachSecondaryHosts checks that a secondary host's cookie has the user's groups, and that leaving a group takes
 // effect with the first page after sign_in.recheck.
 func TestGroupChangesReachSecondaryHosts(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			c.Grants = grants("finance Finance* group:/Finance", "wiki Wiki signed-in")

@@ -580,6 +580,7 @@ func TestRestoredTabsShareOneSignIn(t *testing.T) {
 // TestDisallowedUserIsSignedOutOfSecondaryHost checks that a user who is no longer allowed is signed out of the secondary host,
 // even without a cookie for the sign-in host. The retry link leads to the requested page.
 func TestDisallowedUserIsSignedOutOfSecondaryHost(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	hostsBubble(t, func(s *signInCluster) {
 		s.change(func(c *Settings) { s.addWiki(c, s.settings(signInURL, "group:finance")) })
 		s.provider.User = map[string]any{"sub": "a", "preferred_username": "ada", "groups": []string{"finance"}}

@@ -320,6 +320,7 @@ func TestPasswordSprayingFromOneAddressIsLimited(t *testing.T) {
 // TestRecheckLooksUpUserWithoutPassword checks that after sign_in.recheck the user is looked up without a password. That does not
 // extend the sign-in, and users continue while the directory hangs.
 func TestRecheckLooksUpUserWithoutPassword(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	passwordBubble(t, func(s *signInCluster, people *fakeAccounts) {
 		const recheck = 2 * time.Minute // short, because simulating time for three doors is slow
 		s.change(func(c *Settings) {
@@ -537,6 +538,7 @@ func TestFormComplainsAboutItsCookieOnlyIfOneWasLost(t *testing.T) {
 }
 
 func TestPasswordFormThatHasWaitedForHoursTakesTheRightPasswordAtOnce(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	passwordBubble(t, func(s *signInCluster, _ *fakeAccounts) {
 		b := s.browser()
 		defer b.closeConnections()

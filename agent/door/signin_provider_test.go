@@ -345,6 +345,7 @@ func TestLogoutIsRetriedUntilClusterRecordsIt(t *testing.T) {
 // TestProviderLogoutSignsBrowserOutOfAllHosts checks that a logout signs the browser out of all hosts, even those whose cookie
 // comes from an earlier provider session.
 func TestProviderLogoutSignsBrowserOutOfAllHosts(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	hostsBubble(t, func(s *signInCluster) {
 		v := s.multiHostBrowser()
 		defer v.leave()
@@ -434,6 +435,7 @@ func (l *members) are(t *testing.T, want ...string) {
 // TestProviderGroupsAreReportedAtSignIn checks that a user's groups are reported at each sign-in and when a session opens, and that
 // a user who is no longer allowed is reported without groups.
 func TestProviderGroupsAreReportedAtSignIn(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	var told members
 	signInBubbleWith(t, 1, told.at, func(s *signInCluster) {
 		allow := "group:finance"
@@ -464,6 +466,7 @@ func TestProviderGroupsAreReportedAtSignIn(t *testing.T) {
 
 // TestDirectoryGroupsAreReportedAtRecheck is TestProviderGroupsAreReportedAtSignIn for password sign-ins and their rechecks.
 func TestDirectoryGroupsAreReportedAtRecheck(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	var told members
 	signInBubbleWith(t, 1, told.at, func(s *signInCluster) {
 		people := &fakeAccounts{people: map[string]*person{"ada": {password: "p", groups: []string{"finance", "CN=Board, DC=corp"}}}}

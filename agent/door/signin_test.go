@@ -664,6 +664,7 @@ func TestOnlyPageLoadsAreRecheckedWithProvider(t *testing.T) {
 
 // TestStrictSignInEndsAfterMissedRecheck checks that a sign-in ends ten minutes after a missed recheck.
 func TestStrictSignInEndsAfterMissedRecheck(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	signInBubble(t, 2, func(s *signInCluster) {
 		s.change(func(c *Settings) {
 			strict := *c.SignIn

@@ -162,6 +162,7 @@ func TestFewConcurrentRequestsUseNoTrunk(t *testing.T) {
 }
 
 func TestManyConcurrentRequestsShareOneTrunk(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withTrunkUsers(t, 30, func(c *trunkCluster) {
 		c.ask(http.MethodGet, 3)
 		time.Sleep(10 * time.Minute) // let the trunk's streams and the other connections expire
@@ -177,6 +178,7 @@ func TestManyConcurrentRequestsShareOneTrunk(t *testing.T) {
 }
 
 func TestRefusedTrunkFallsBackAndIsRetried(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, how := range map[string]func(*trunkLine) *atomic.Bool{
 		"an older version":    func(l *trunkLine) *atomic.Bool { return &l.refused },
 		"after the handshake": func(l *trunkLine) *atomic.Bool { return &l.rejected },

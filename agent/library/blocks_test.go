@@ -138,6 +138,7 @@ func (l cutLink) Read(p []byte) (int, error) {
 }
 
 func TestBlockTransferResumesInTheMiddleOfABlockAfterARestart(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		from, to := c.machine(1), c.machine(2)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -52,6 +53,7 @@ func (m *machine) wantAsideTogether(want ...string) {
 }
 
 func TestLeftoverJournalIsSetAsideWithItsDatabase(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, c := range []struct{ name, suffix, next string }{
 		{"log", "-wal", "second"},
 		{"journal", "-journal", "second"},
@@ -101,6 +103,7 @@ func TestReplacingADatabaseRemovesItsEmptyWAL(t *testing.T) {
 }
 
 func TestDatabaseWithPendingJournalIsNotPublished(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, c := range []struct {
 		name, warning string
 		crash         func(a *machine)
@@ -132,6 +135,7 @@ func TestDatabaseWithPendingJournalIsNotPublished(t *testing.T) {
 }
 
 func TestTaskRunCannotPublishAnIncompleteDatabase(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, c := range []struct {
 		name, database, suffix string
 		agentStops             bool
@@ -171,6 +175,7 @@ func TestTaskRunCannotPublishAnIncompleteDatabase(t *testing.T) {
 // A database is published together with its journal, as earlier releases did, and then a new version of the database is published alone.
 // Neither an existing replica nor a new one may keep the old journal.
 func TestPublishedJournalIsDroppedWhenItsDatabaseChanges(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	inBothModes(t, func(t *testing.T, a, b *machine) {
 		b.change("a.db-wal", "rows", "a.db", "second")
 		sleepAndSettle(3 * time.Second)
@@ -216,6 +221,7 @@ func (w *busyWriter) View() fsm.View {
 }
 
 func TestConstantlyChangingFileIsCopiedWithBackoffAndPublishedOnceClosed(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
 		w := &busyWriter{cluster: a.c, m: a}
 		a.stop()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -51,6 +52,7 @@ func (m *machine) unlock(path string) {
 }
 
 func TestOpenFileDelaysItsWholePublication(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, tt := range map[string]struct {
 		local bool
 		f     string
@@ -89,6 +91,7 @@ func TestOpenFileDelaysItsWholePublication(t *testing.T) {
 }
 
 func TestPublicationStaysDelayedByOpenFileAcrossRestartsAndNewerChanges(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, event := range map[string]func(a, w *machine){
 		"a restart":               func(_, w *machine) { w.stop(); w.start(w.c) },
 		"a newer version":         func(a, _ *machine) { a.change("f", "newer f") },
@@ -119,6 +122,7 @@ func TestOpenFileDelaysACommandsOtherFilesUntilItIsClosed(t *testing.T) {
 }
 
 func TestOpenFileDelaysOtherSavesForALimitedTime(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withOpenFile(t, func(_ *testing.T, c *cluster, a, w *machine) {
 		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 		time.Sleep(time.Minute)

@@ -118,6 +118,7 @@ func TestNoPartOfAStaleSaveIsPublished(t *testing.T) {
 }
 
 func TestAppsNamesReachOtherNodesUnchanged(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	names := []string{
 		"2030-01-01 10:30:00.csv", "photo.jpg", "Photo.JPG", "PHOTO.jpg", "ann/a", "Ann/a", "what?/con", "dot.", "é", "\xff", "%esc%%41", "A",
 		"trip", "trip-journal",
@@ -149,6 +150,7 @@ func TestAppsNamesReachOtherNodesUnchanged(t *testing.T) {
 }
 
 func TestOnlyARunningAppsDeletionsNeedNoConfirmation(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, running := range []bool{true, false} {
 		withApp(t, func(t *testing.T, a, b *machine) {
 			for i := range manyGone {

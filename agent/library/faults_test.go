@@ -273,6 +273,7 @@ func TestReturningNodeKeepsOnlyTheNewLetterCase(t *testing.T) {
 
 // All but one of the disks that confirmed the publication are lost immediately after it.
 func TestPublicationSurvivesOnOneRemainingDisk(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for left := range 2 {
 		inBubble(t, func(t *testing.T) {
 			c := newCluster(t, 3)
@@ -353,6 +354,7 @@ func TestNewDiskDownloadsPastVersions(t *testing.T) {
 
 // In the slow test tier, the publication has the maximum number of files.
 func TestPublicationOfManyFilesIsReplicated(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	files := testtier.Size(200, fsm.MaxPublished)
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -32,6 +33,7 @@ func (c *cluster) declareOtherOutput(task string) {
 }
 
 func TestRunWaitsForTheFilesOfEarlierRuns(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, test := range map[string]struct {
 		dependent bool
 		writer    int           // node of the earlier run
@@ -88,6 +90,7 @@ func TestRunWaitsForTheFilesOfEarlierRuns(t *testing.T) {
 }
 
 func TestFlushPublishesUndeclaredOutputOfARun(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, test := range map[string]struct {
 		work func(a, b *machine)
 		want string // a substring of "PUBLISHED TEXT|NOTE|ERROR"

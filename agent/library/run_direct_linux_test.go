@@ -17,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -82,6 +83,7 @@ func TestNothingIsHeldBackOrTakenBackForADirectRun(t *testing.T) {
 }
 
 func TestDirectRunFailsOnlyForFilesThatItsDependentsWouldLack(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, test := range map[string]struct {
 		change  func(a, b *machine)
 		path    string
@@ -223,6 +225,7 @@ func TestDeletionsDuringAProgramNeedNoConfirmation(t *testing.T) {
 }
 
 func TestDeletionsOutsideAProgramStillNeedConfirmation(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, when := range []string{"before", "before, and it crashes", "after", "during a reload"} {
 		t.Run(when, func(t *testing.T) {
 			withSharedFolders(t, append(numbered("set", 25), "in/a", "order"), func(t *testing.T, a, _ *machine) {
@@ -264,6 +267,7 @@ func TestDeletionsOutsideAProgramStillNeedConfirmation(t *testing.T) {
 }
 
 func TestFolderThatIsReplacedDuringAProgramIsNotPublishedAsEmpty(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, replace := range map[string]func(dir string) error{
 		"unmounted": func(dir string) error { return os.Rename(dir, dir+".away") },
 		"overwritten by another tree": func(dir string) error {
@@ -345,6 +349,7 @@ func TestRunWaitsForInputThatItsNodeIsStillFetching(t *testing.T) {
 
 // The files are those that SQLite leaves while a reader's session keeps it from emptying the write-ahead log.
 func TestReadersSessionDoesNotFailAJobThatWritesToTheLog(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	read := func(name string) string {
 		b, err := os.ReadFile(filepath.Join("folder", "testdata", "wal", name))
 		testkit.OK(t, err)
@@ -409,6 +414,7 @@ func TestKilledChildMattersForADeclaredFileButNotForALog(t *testing.T) {
 }
 
 func TestDirectRunWaitsForAnUploadThatHidesItsDeletion(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, test := range map[string]struct {
 		open, atMost time.Duration
 		published    bool
@@ -480,6 +486,7 @@ func TestDirectRunNamesAStoppedReplicaAndStartsNoDependent(t *testing.T) {
 }
 
 func TestOutputOfAProgramDoesNotOutweighDeletionsThatWait(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, direct := range []bool{false, true} {
 		t.Run(fmt.Sprint("direct=", direct), func(t *testing.T) {
 			withSharedFolders(t, append(numbered("set", 40), numbered("rest", 10)...), func(t *testing.T, a, _ *machine) {
@@ -514,6 +521,7 @@ func TestOutputOfAProgramDoesNotOutweighDeletionsThatWait(t *testing.T) {
 }
 
 func TestDeletionsThatWaitHoldBackOnlyTheirOwnDirectoryDuringADirectRun(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, pause := range []time.Duration{time.Second, time.Minute} {
 		t.Run(pause.String(), func(t *testing.T) {
 			withSharedFolders(t, append(numbered("in/old", 25), "in/a", "order", "in/done/all", "1"), func(t *testing.T, a, b *machine) {
@@ -590,6 +598,7 @@ func TestDirectProgramFailsIfItsResultsStayOnItsNode(t *testing.T) {
 }
 
 func TestOnlyAConsumedFileLeavesOtherNodesForAnInvalidName(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, test := range map[string]struct {
 		from, to       string
 		direct, leaves bool

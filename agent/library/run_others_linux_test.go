@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 func TestRunWithoutDeclaredFilesLeavesOtherProgramsFilesAlone(t *testing.T) {
@@ -86,6 +87,7 @@ func withExports(t *testing.T, first, second string, test func(t *testing.T, m *
 }
 
 func TestRunSparesAnotherRunsTemporaryFileWhateverItsName(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, temporary := range []string{
 		"tmp.Xq3zK1", "out/tmp.Xq3zK1", "out/.b.json.Xq3zK1", "out/sedXq3zK1", "tmp.Xq3zK1/rows", "out/b.tmp", "out/a.csv.tmp", "out/a.sql",
 	} {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -80,6 +81,7 @@ func withNearlyFullDisk(t *testing.T, test func(t *testing.T, a, b *machine, fre
 }
 
 func TestDirectRunFailsAndHoldsItsGroupIfItsResultLacksSpace(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withNearlyFullDisk(t, func(t *testing.T, a, b *machine, freeSpace func()) {
 		run := a.beginDirect()
 		a.write("booked.csv", "rows")
@@ -146,6 +148,7 @@ func TestEarlierFileThatLacksSpaceNeitherDelaysNorFailsARun(t *testing.T) {
 }
 
 func TestDirectRunFailsIfItsOwnFileIsMovedOnAnotherNode(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, test := range map[string]struct {
 		writes            []string
 		hasOpen, rewrites bool

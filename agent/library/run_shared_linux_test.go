@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -113,6 +114,7 @@ func TestReplicaBecomesWritableOnlyAfterItsDeclaredRuns(t *testing.T) {
 }
 
 func TestOutputOfAFailedProgramThatMayHaveConsumedItsInputDoesNotExpire(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, test := range map[string]struct {
 		writes []string
 		stops  bool
@@ -153,6 +155,7 @@ func TestOutputOfAFailedProgramThatMayHaveConsumedItsInputDoesNotExpire(t *testi
 }
 
 func TestProgramIsNotBlamedForWhatAnOverlappingImporterHasConsumed(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, test := range map[string]struct{ importerEnds, crashes, deletes bool }{
 		"the importer ends first":    {importerEnds: true},
 		"the program ends first":     {},

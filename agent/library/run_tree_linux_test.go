@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -81,6 +82,7 @@ func TestRunThatDeclaresOnlySomeFilesKeepsAndRemovesTheirDirectory(t *testing.T)
 }
 
 func TestWhatCannotBeReplicatedFailsEveryRunWithItsName(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, work := range map[string]func(m *machine){
 		"out/latest": func(m *machine) { os.Symlink("v1", m.at("out/latest")) },
 		"out/old":    func(m *machine) { os.Link(m.at("../link"), m.at("out/old")) },                   // with an earlier time, as from rsync -a

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
@@ -165,6 +166,7 @@ func TestRunBeginsWithThePublishedTimeOfItsStamp(t *testing.T) {
 
 // Earlier releases left the time of a run's stamp on its own node, where the next run relies on it.
 func TestUnpublishedLaterTimeOfAStampSurvivesARunAndAReinstallation(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	inBubble(t, func(t *testing.T) {
 		c, all := stampCluster(t, fsm.ModePublish, time.Unix(1e9, 0), map[string]string{"stamp": ""})
 		want := time.Unix(1e9+1, 0)

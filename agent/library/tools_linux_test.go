@@ -162,6 +162,7 @@ func TestDatabaseSideFilesAreNotReplicated(t *testing.T) {
 }
 
 func TestRejectedRenameKeepsFilesOnOtherNodes(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, to := range []string{unfitName, strings.Repeat("a\u0308", 40), strings.Repeat("\xe4", 90), "TAKEN"} {
 		withSharedFolders(t, []string{"Reports/a", "one", "Reports/b", "two", "taken/x", "three"}, func(_ *testing.T, a, b *machine) {
 			a.move("Reports", to)
@@ -190,6 +191,7 @@ func TestRejectedFileIsPublishedOnceItsNameNoLongerConflicts(t *testing.T) {
 }
 
 func TestRenameIsPublishedAtomically(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, change := range map[string]func(a *machine){
 		"file":              func(a *machine) { a.move("Sales", "Report") },
 		"case of a file":    func(a *machine) { a.move("Sales", "sales") },
@@ -230,6 +232,7 @@ func TestMovingMostFilesNeedsNoConfirmation(t *testing.T) {
 // After rm -r, ext4 gives the freed inode numbers to new, unrelated files, which then look like renames. The test simulates that on any
 // file system by renaming the files and overwriting them. Confirmation is needed only if there are fewer new files than deleted ones.
 func TestReusedInodesDoNotHideAMassDeletion(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	var files []string
 	for i := range manyGone {
 		files = append(files, fmt.Sprint("old/", i), "one")
@@ -347,6 +350,7 @@ func TestGrowingLogIsPublishedButGrowingDocumentWaits(t *testing.T) {
 
 // The test removes the .usher directory, as a deployment with rsync --delete or git clean does.
 func TestFolderRecoversWhenItsMetadataIsRemoved(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, removed := range []string{".usher", ".usher/library", ".usher/swap"} {
 		withSharedFolders(t, []string{"app", "v1", "old", "v1", "same", "v1"}, func(t *testing.T, a, b *machine) {
 			testkit.OK(t, os.RemoveAll(a.at(removed)))
@@ -369,6 +373,7 @@ func TestFolderRecoversWhenItsMetadataIsRemoved(t *testing.T) {
 // The test replaces usher's directories with copies between two checks, as a restore from a backup does. The directories that the agent
 // has open then accept no more files.
 func TestFolderRecoversWhenItsMetadataIsReplaced(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, dir := range []string{".usher", ".usher/incoming", ".usher/swap", ".usher/past"} {
 		t.Run(dir, func(t *testing.T) {
 			withSharedFolders(t, []string{"mine", "v1", "theirs", "v1"}, func(t *testing.T, a, b *machine) {
@@ -392,6 +397,7 @@ func TestFolderRecoversWhenItsMetadataIsReplaced(t *testing.T) {
 // The test copies the files in .usher from another node's folder. cp overwrites the existing files in place, while rsync and tar create
 // new ones.
 func TestFolderRecoversFromAnotherNodesMetadata(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, c := range []struct {
 		name   string
 		files  []string

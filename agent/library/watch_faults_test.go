@@ -77,6 +77,7 @@ func TestRegularFileNamedLostAndFoundDoesNotBreakRunCleanup(t *testing.T) {
 }
 
 func TestFilesSavedByUsersAfterAFailedRunAreKept(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
@@ -206,6 +207,7 @@ func TestLeavingFolderModeEndsMassDeletionWarning(t *testing.T) {
 }
 
 func TestUnreadablePathsDoNotBlockPublishing(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, what := range []string{"latin-1", "moved away and linked", "empty file", "endless link"} {
 		t.Run(what, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -397,6 +399,7 @@ func TestRunDoesNotWaitForUnrelatedTransfer(t *testing.T) {
 }
 
 func TestPublishingBacksOffAndWarnsWhileTooFewDisksAreAvailable(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -56,6 +57,7 @@ func stalls() map[string]func(*machine) {
 }
 
 func TestDeletionsDoNotWaitForANewFileThatReusesAnInode(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, stall := range stalls() {
 		t.Run(name, func(t *testing.T) {
 			files := numbered("in", 10)
@@ -90,6 +92,7 @@ func TestFileThatIsRenamedAndEditedKeepsItsOldNameUntilItIsPublished(t *testing.
 }
 
 func TestRenameIsPublishedAlthoughALinkTakesTheOldName(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, test := range map[string]struct {
 		from, to   string
 		isAbsolute bool

@@ -64,6 +64,7 @@ func TestOnlyAJournalThatChangesDuringARunFailsIt(t *testing.T) {
 }
 
 func TestRepeatedReplacementsOfTheSameSizeNeedNoConfirmation(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withSharedFolders(t, []string{"other", "file"}, func(t *testing.T, a, b *machine) {
 		for round := range 3 {
 			for i := range manyGone {
@@ -113,6 +114,7 @@ func TestSavesSurviveIfAnotherNodeDeletesOrRenamesHeldBackFiles(t *testing.T) {
 }
 
 func TestPuttingBackFailsOnlyARunWhoseChangesItUndoes(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for path, fails := range map[string]bool{"out/new.csv": false, "d/new.csv": true} {
 		withHeldBackDeletions(t, func(t *testing.T, a, _ *machine) {
 			run, err := a.beginRun(RunConfig{})

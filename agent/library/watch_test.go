@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -99,6 +100,7 @@ func TestWholeScansAreRareOnlyIfTheSystemAnnouncesChanges(t *testing.T) {
 }
 
 func TestSpareCopiesOfAllFilesAreMadeWithoutRescanningBetweenBatches(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
@@ -277,6 +279,7 @@ func TestChangesMadeWhileAgentWasStoppedArePublishedAtStart(t *testing.T) {
 }
 
 func TestOperatorCanConfirmOrUndoMassDeletion(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, putBack := range []bool{false, true} {
 		t.Run(fmt.Sprint("put back ", putBack), func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"unicode"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -73,6 +74,7 @@ func TestVotersAreSpreadOverSites(t *testing.T) {
 // From any initial layout, the voter changes must come to an end and keep the quorum and the leader. With three or more sites, the
 // quorum must then survive the loss of any one site.
 func TestVotersOfRandomClustersEndUpSurvivingLossOfAnySite(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	rng := rand.New(rand.NewPCG(5, 6))
 	for range 2000 {
 		var v voterModel

@@ -316,6 +316,7 @@ func eachChainSeed(t *testing.T, test func(t *testing.T, seed uint64)) {
 // TestRoundAfterDisturbedOnesStartsOneReportAtItsEnd leaves outdated successes behind, through failures, reruns and test runs. The next
 // round must still be in step.
 func TestRoundAfterDisturbedOnesStartsOneReportAtItsEnd(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	eachChainSeed(t, func(t *testing.T, seed uint64) {
 		m := newChainModel(t, seed, 24*time.Hour)
 		for range 4 {
@@ -352,6 +353,7 @@ func (m *chainModel) wantOneReportAtTheEnd(began fsm.Stamp) {
 
 // TestNoDependentRunIsCreatedEarlyWhileRoundsOverlap schedules rounds faster than they end. They must not starve the report either.
 func TestNoDependentRunIsCreatedEarlyWhileRoundsOverlap(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	eachChainSeed(t, func(t *testing.T, seed uint64) {
 		m := newChainModel(t, seed, 20*time.Second)
 		for range 200 {

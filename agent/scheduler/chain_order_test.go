@@ -127,6 +127,7 @@ func reportsOf(t *testing.T, seed uint64, level uint32, isIrregular bool, distur
 }
 
 func TestUndisturbedChainKeepsTheStartTimesOfLevel16(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for seed := range testtier.Size[uint64](3, 100) {
 		for _, isIrregular := range []bool{false, true} {
 			calm := func(*timetable) int { return 0 }
@@ -149,6 +150,7 @@ func disturbedSeeds() []uint64 {
 }
 
 func TestChainReturnsToItsOrderOneRoundAfterADisturbance(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	fail := func(m *timetable, task string) {
 		m.failing = task
 		m.runWhile(func() bool { return m.failing != "" })
@@ -205,6 +207,7 @@ func TestChainReturnsToItsOrderOneRoundAfterADisturbance(t *testing.T) {
 }
 
 func TestChainIsNotChangedByAnEarlyTestRunOrAnEdit(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, disturb := range map[string]func(m *timetable){
 		"a test run before the first round": func(m *timetable) {
 			m.must(&fsm.RequestRun{Task: either(m.r, slices.Concat(m.branches...)...)})
@@ -236,6 +239,7 @@ func TestChainIsNotChangedByAnEarlyTestRunOrAnEdit(t *testing.T) {
 // TestAllOfWithStaggeredSchedules plays scripts in which a is due at minute 60 and then hourly, and b twenty minutes later. Each run takes
 // a minute. A number runs until that minute, and the script ends with the minutes at which the report must have been created.
 func TestAllOfWithStaggeredSchedules(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, tt := range map[string]struct{ a, script string }{
 		"a rerun starts it at once":                     {"", "100, fail a, 150, run a, 270, = 81 152 201 261"},
 		"so does one before the first round":            {"", "fail b, 90, run b, 150, = 92 141"},

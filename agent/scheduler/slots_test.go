@@ -5,10 +5,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
 func TestSecondTaskWaitsForALongOneOnlyIfTheyShareASlot(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, tt := range []struct {
 		tasks, settings, want string
 	}{

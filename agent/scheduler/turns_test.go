@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -70,6 +71,7 @@ func (c *cluster) wantFirstAttemptsSucceeded(tasks int) {
 
 // The last reload waits much longer than its timeout.
 func TestReloadsOfOneDocumentRunInTurnAndSpendNoAttempt(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for seed := range uint64(3) {
 		bubble(t, func(t *testing.T) {
 			c := newCluster(t, 1)

@@ -9,11 +9,13 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
 
 func TestBackupWaitsForChangesInWritableFoldersOrNamesThem(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		s.expect(s.Node(1), "library add shared --mode folder", 0)
@@ -38,6 +40,7 @@ func TestBackupWaitsForChangesInWritableFoldersOrNamesThem(t *testing.T) {
 }
 
 func TestBackupIsIncompleteWhileAWritableReplicaIsDown(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		s.JoinNode(s.Add())

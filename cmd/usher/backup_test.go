@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/clustertest"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -142,6 +143,7 @@ func (s *backupSite) expectFolder(n *clustertest.Node, library string, want map[
 }
 
 func TestRestoreBringsBackWhatANodeWithoutAReplicaHasSaved(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		s.expect(s.Node(1), "setting set log.level debug", 0)
@@ -175,6 +177,7 @@ func TestRestoreBringsBackWhatANodeWithoutAReplicaHasSaved(t *testing.T) {
 }
 
 func TestRepeatedBackupLinksUnchangedFilesAndKeepsGenerations(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		s.expect(s.Node(1), "setting set snapshot.keep 2", 0)
@@ -200,6 +203,7 @@ func TestRepeatedBackupLinksUnchangedFilesAndKeepsGenerations(t *testing.T) {
 }
 
 func TestBackupVerifyDoesNotLinkADamagedFile(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		s.expect(s.Node(1), "backup $DIR", 0)
@@ -252,6 +256,7 @@ func TestRestoreDoesNotDropNewerWorkForOneMissingFile(t *testing.T) {
 }
 
 func TestRestoreSkipsDamagedBackupsAndNamesACorruptFile(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		s.expect(s.Node(1), "backup $DIR", 0)
@@ -268,6 +273,7 @@ func TestRestoreSkipsDamagedBackupsAndNamesACorruptFile(t *testing.T) {
 }
 
 func TestBackupHasOneMomentOfALibraryThatChangesMeanwhile(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	for saves, want := range map[int]map[string]string{
 		1:  {"a": "a1", "b": "b1"},   // the snapshot's moment
@@ -295,6 +301,7 @@ func TestBackupHasOneMomentOfALibraryThatChangesMeanwhile(t *testing.T) {
 }
 
 func TestRestoreTakesAScheduledBackup(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	dir := t.TempDir()
 	inBackupSite(t, func(s *backupSite) {
@@ -309,6 +316,7 @@ func TestRestoreTakesAScheduledBackup(t *testing.T) {
 }
 
 func TestBackupAndRestoreRefuseWhatCannotWork(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	inBackupSite(t, func(s *backupSite) {
 		n := s.Node(1)

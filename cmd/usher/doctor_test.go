@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -163,6 +164,7 @@ func testRemoteDoctorSkipsLocalChecks(t *testing.T) {
 
 // A process that accepts connections but never responds is soon treated as if no agent were running.
 func TestDoctorReportsAnAgentThatHangs(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	testkit.OK(t, err)
 	defer ln.Close()

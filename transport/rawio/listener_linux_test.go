@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 func lazyListener(t *testing.T, addr string) net.Listener {
@@ -79,6 +80,7 @@ func awaitBytes(t *testing.T, fd int) {
 }
 
 func TestLazyConnBehavesLikeANetConn(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, wrap := range map[string]func(net.Conn) net.Conn{
 		"by itself":     func(nc net.Conn) net.Conn { return nc },
 		"below NewConn": func(nc net.Conn) net.Conn { return &inTurn{Conn: NewConn(nc)} },

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -36,6 +37,7 @@ func stateWithGrants(t *testing.T, documents, paths string) fsm.View {
 
 // Every decision allocates, and so does every search for an overlap. So the allocations limit both, on a machine of any speed.
 func TestSummaryDoesNotDecideEveryPairOfGrants(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	const limit = 3000 * fsm.MaxGrants
 	for _, test := range []struct {
 		name, documents, paths string

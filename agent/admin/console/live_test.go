@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -64,6 +65,7 @@ func followFor(t *testing.T, h http.Handler, address string, d time.Duration) {
 
 // Browsers that see the same content share one rendering, even after the browser whose request rendered it disconnects.
 func TestBrowsersShareOneRenderingOfAPage(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, func(t *testing.T) {
 		var renders atomic.Int64
 		h := New(Config{API: blockingAPI(api.Whoami{Role: "admin"}, &renders)})
@@ -228,6 +230,7 @@ func getPage(t *testing.T, h http.Handler, address string, header http.Header) *
 // A cached list is refreshed on time and displayed a second later, and the page is not rendered during the refresh. Between
 // refreshes, larger clusters render the page less often.
 func TestCachedListIsRefreshedOnTime(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, c := range []struct {
 		page           string
 		nodes, between int

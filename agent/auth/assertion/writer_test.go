@@ -55,6 +55,7 @@ func writer(t *testing.T, kind, template string, now func() time.Time) *Writer {
 
 // TestValueListsTheGroupsOfEachRequest checks that the same user can have different groups in different browsers or programs.
 func TestValueListsTheGroupsOfEachRequest(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	now := func() time.Time { return time.Unix(1_800_000_000, 0) }
 	shiny := writer(t, "shiny", "", now)
 	for groups, want := range map[string]string{"": `[]`, "finance\n": `["finance"]`, "a\"b\nzoë\n": `["a\"b","zo\u00eb"]`} {

@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 const callback = "https://bi.example.com/usher/sign-in/callback"
@@ -146,6 +147,7 @@ func TestUserWithThousandsOfGroupsSignsIn(t *testing.T) {
 }
 
 func TestInvalidResponsesAreRejectedWithAReason(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	other := samltest.New("https://other.example.com")
 	change := func(old, now string) func(*samltest.Answer) {
 		return func(a *samltest.Answer) {

@@ -1,6 +1,6 @@
 // Package testtier selects the tests that go test runs by default and those that it runs on request.
 //
-// A test in the default tier needs only Go, takes at most a second unless it guards a promise, and asserts nothing about real time.
+// A test in the default tier needs only Go, takes about 0.2 s at most unless it guards a promise, and asserts nothing about real time.
 // Any other test begins with a call of Cluster, Slow or E2E, and runs only if the environment variable USHER_TESTS names its tier:
 //
 //	USHER_TESTS=slow,e2e go test ./...

@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -54,6 +55,7 @@ func leaderOf(t *testing.T, rows []*fsm.Node, more ...fsm.Command) *Autopilot {
 }
 
 func TestDataKeyRotationReachesAThousandNodes(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, func(t *testing.T) {
 		seal, err := pki.NewSealKey(rand.Reader)
 		testkit.OK(t, err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -82,6 +83,7 @@ func TestNodeServesCachedStateBeforeThereIsALeader(t *testing.T) {
 
 // A node that restarts while it is replaying history must not mistake the cache from that replay for the current state.
 func TestCacheWrittenDuringLogReplayIsNotTreatedAsCurrent(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -125,6 +126,7 @@ func stampedBy(t *testing.T, m *member, name string) time.Time {
 }
 
 func TestLeaderWithWrongClockUsesClusterTime(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, off := range []time.Duration{5 * time.Second, -5 * time.Second, 40 * time.Second, -time.Hour} {
 		t.Run(off.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -193,6 +195,7 @@ func TestClockJumpWithoutMajorityIsIgnored(t *testing.T) {
 // TestNewLeaderWithVeryWrongClockStepsDown elects nodes whose clocks are 40 s off: one of three, and two of five, which must not pass
 // leadership to each other. Stepping down may take one extra term and a few 2 ms round trips.
 func TestNewLeaderWithVeryWrongClockStepsDown(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, n := range []int{3, 5} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newGroup(t, n)
@@ -243,6 +246,7 @@ func TestNewLeaderWithVeryWrongClockStepsDown(t *testing.T) {
 // TestSlowClockDriftIsNotAJump checks that slow drift never counts as a jump. On Windows and macOS, the monotonic clock is not
 // corrected like the wall clock, so the two drift apart.
 func TestSlowClockDriftIsNotAJump(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, n := range []int{1, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newGroup(t, n)

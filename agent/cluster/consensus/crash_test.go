@@ -67,6 +67,7 @@ func (e *earlyElections) watch(m *member) {
 }
 
 func TestKilledLeaderIsReplacedAtOnce(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprintf("%d nodes", n), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { killUnderLoad(t, n) }) })
 	}
@@ -365,6 +366,7 @@ func killed(t *testing.T, prepare func(c *group, l *member, left []*member)) (e 
 // TestOnlyOneVoterCampaignsEvenWithSlowDisks uses disks on which the candidate needs 90 ms before it requests votes, or the voters need
 // 150 ms before they respond.
 func TestOnlyOneVoterCampaignsEvenWithSlowDisks(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, takes := range [][2]time.Duration{{30 * time.Millisecond, 30 * time.Millisecond}, {5 * time.Millisecond, 50 * time.Millisecond}} {
 		synctest.Test(t, func(t *testing.T) {
 			e, took := killed(t, func(_ *group, _ *member, left []*member) {
@@ -383,6 +385,7 @@ func TestOnlyOneVoterCampaignsEvenWithSlowDisks(t *testing.T) {
 // TestOnlyOneVoterCampaignsEvenIfACrashReportIsLate delays the best candidate's statement until the others have a majority. It arrives
 // either while they still wait for it, or later.
 func TestOnlyOneVoterCampaignsEvenIfACrashReportIsLate(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	const most = 60 * time.Millisecond
 	for _, late := range []time.Duration{2 * time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond, 100 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {

@@ -89,6 +89,7 @@ func TestSilentLeaderIsReplacedQuicklyInHealthyCluster(t *testing.T) {
 }
 
 func TestOneBriefOutageDoesNotSlowDownTheNextFailover(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, later := range []time.Duration{0, 10 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			c, _ := settled(t, 3)
@@ -118,6 +119,7 @@ func TestOneBriefOutageDoesNotSlowDownTheNextFailover(t *testing.T) {
 }
 
 func TestStallsLengthenTheTimeoutUnlessItIsFixed(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, fixed := range []int{0, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			c, _ := settled(t, 3)
@@ -143,6 +145,7 @@ func TestStallsLengthenTheTimeoutUnlessItIsFixed(t *testing.T) {
 }
 
 func TestStallingLeaderGivesWayOnlyToASteadyMajority(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for stalling, moves := range []bool{false, true, false, false} {
 		synctest.Test(t, func(t *testing.T) {
 			c, l := settled(t, 3)

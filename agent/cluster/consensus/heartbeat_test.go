@@ -90,6 +90,7 @@ func TestRejectedHeartbeatDoesNotDeposeLeader(t *testing.T) {
 // TestFormerLeaderStopsSendingHeartbeats checks that a leader that has lost its lease stops sending heartbeats, which would delay the
 // election.
 func TestFormerLeaderStopsSendingHeartbeats(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for i := 0; i < 10; i += testtier.Size(4, 1) {
 		synctest.Test(t, func(t *testing.T) {
 			c, l := settled(t, 5)

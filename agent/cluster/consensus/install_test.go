@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -144,6 +145,7 @@ func (r *receiver) holds(first, last uint64, terms ...uint64) {
 }
 
 func TestEntriesResentAfterSnapshotAreAccepted(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	end := disk.Position{Index: 50, Term: 3}
 	for _, c := range []struct {
 		name  string
@@ -181,6 +183,7 @@ func TestEntriesResentAfterSnapshotAreAccepted(t *testing.T) {
 }
 
 func TestObsoleteSnapshotKeepsLaterEntries(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, c := range []struct {
 		name        string
 		term        uint64
@@ -308,6 +311,7 @@ func TestFollowerCommitsOnlyUpToRequestsLastEntry(t *testing.T) {
 
 // TestSnapshotReplacesDeposedLeadersEntries installs a snapshot over a deposed leader's entries, which may extend beyond the snapshot.
 func TestSnapshotReplacesDeposedLeadersEntries(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, c := range []struct {
 		name string
 		end  disk.Position
@@ -405,6 +409,7 @@ func TestElectionWaitsUntilSnapshotIsInstalled(t *testing.T) {
 }
 
 func TestNodeStopsIfRaftKeepsStaleLastIndexAfterSnapshot(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, c := range []struct {
 		name  string
 		resp  raft.RPCResponse

@@ -14,6 +14,7 @@ import (
 
 // TestHandoverUnderLoadFailsNoWrites transfers leadership back and forth while 32 writers are running.
 func TestHandoverUnderLoadFailsNoWrites(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()

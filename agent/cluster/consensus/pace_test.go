@@ -90,6 +90,7 @@ func (c tenNodes) busy() {
 }
 
 func TestNonVotersGetFewerHeartbeatsOnlyFromTenNodes(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		c.keepsLeader(c.last, func() {
 			c.wantSlow(c.last, true)
@@ -103,6 +104,7 @@ func TestNonVotersGetFewerHeartbeatsOnlyFromTenNodes(t *testing.T) {
 }
 
 func TestNonVotersGetUrgentWritesAtOnceAndOthersInBatches(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		// Raft replicates a command in the same way whether or not the state accepts it.
 		commit := func(cmd fsm.Command) func() {
@@ -145,6 +147,7 @@ func TestNonVotersGetUrgentWritesAtOnceAndOthersInBatches(t *testing.T) {
 // A non-voter that gets slow heartbeats is promoted in a cluster with one voter. From then on, the leader needs its responses to stay
 // leader, so it must return to fast heartbeats first. An isolated non-voter cannot do that, and must not be promoted.
 func TestNonVoterReturnsToFastHeartbeatsBeforePromotion(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withTenNodes(t, 1, func(t *testing.T, c tenNodes) {
 		c.keepsLeader(c.last, func() {
 			testkit.OK(t, c.l.store.AddVoter(t.Context(), c.last.id))
@@ -181,6 +184,7 @@ func TestNewLeaderContactsNonVotersThatGetRareHeartbeats(t *testing.T) {
 }
 
 func TestNonVoterWithRareHeartbeatsNoticesLostLeaderAndRecovers(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		last, host := c.last.id, c.hosts[c.last.id]
 		for _, fault := range []struct {
@@ -209,6 +213,7 @@ func TestNonVoterWithRareHeartbeatsNoticesLostLeaderAndRecovers(t *testing.T) {
 }
 
 func TestNonVoterWithRareHeartbeatsIsNotReportedAsUnreachable(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		for range 100 {
 			time.Sleep(110 * time.Millisecond)
@@ -225,6 +230,7 @@ func TestNonVoterWithRareHeartbeatsIsNotReportedAsUnreachable(t *testing.T) {
 }
 
 func TestLeadersClockReadingStaysValidBetweenRareHeartbeats(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		c.net.SetDelay(100 * time.Millisecond) // the next pulse is late
 		for range 150 {
@@ -293,6 +299,7 @@ func TestNonvotersDoNotDisturbTheLeader(t *testing.T) {
 }
 
 func TestHeartbeatThatTheSlowPaceHasHeldBackIsNoDelay(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withTenNodes(t, 3, func(t *testing.T, c tenNodes) {
 		c.l.store.pace.quicken(c.last.id)
 		c.within(SlowTimeout, "the fast pace returns", func() bool { return !c.last.store.pace.patient.Load() })

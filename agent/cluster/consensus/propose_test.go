@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -185,6 +186,7 @@ func TestCancelWithdrawsQueuedCommandButNotSentOne(t *testing.T) {
 // TestFullQueueFailsWithErrBusyAtOnce fills the queue of a leader that reaches one of its four followers. It has no quorum, but that
 // follower can forward commands.
 func TestFullQueueFailsWithErrBusyAtOnce(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()

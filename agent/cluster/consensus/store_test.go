@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -92,6 +93,7 @@ func TestRestartRestoresStateFromSnapshot(t *testing.T) {
 // TestBlockedCallsReturnWhenContextEnds calls a leader that has just been partitioned and has not noticed yet. The calls cannot
 // complete, and must return when their context ends.
 func TestBlockedCallsReturnWhenContextEnds(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	both := []error{context.Canceled, context.DeadlineExceeded}
 	for _, call := range []struct {
 		name    string

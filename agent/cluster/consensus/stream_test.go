@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -16,6 +17,7 @@ import (
 // TestReturningNodeAcceptsLeaderItDoesNotKnow brings a node back after all others were replaced, so the current leader is not in its
 // configuration.
 func TestReturningNodeAcceptsLeaderItDoesNotKnow(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, away := range map[string]struct{ begin, end func(*group, *member) }{
 		"it was off":     {func(c *group, m *member) { c.stop(m.id) }, func(c *group, m *member) { c.start(m.id) }},
 		"it was cut off": {func(c *group, m *member) { c.net.Isolate(c.hosts[m.id]) }, func(c *group, _ *member) { c.net.HealAll() }},

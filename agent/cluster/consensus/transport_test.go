@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -108,6 +109,7 @@ func TestHeartbeatsGoThroughTheMainLoop(t *testing.T) {
 // TestUnreachablePeerLogsFewWarningsAndNoErrors partitions two nodes for a long time. That must produce few log lines, and none at
 // error level.
 func TestUnreachablePeerLogsFewWarningsAndNoErrors(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()

@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -52,6 +53,7 @@ func TestKilledNodeFailsAndIsAliveAfterRestart(t *testing.T) {
 // The other tests allow for the worst of gossip's random choices, so they would not notice that it had become slow. About one
 // sample in fifty exceeds its limit, so the test checks medians.
 func TestGossipIsUsuallyFast(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	bubble(t, 5, func(t *testing.T, c *cluster) {
 		c.settle()
 		victim, rest := c.nodes[4], c.nodes[:4]
@@ -162,6 +164,7 @@ func TestNodeThatLeavesIsNotReportedAsFailed(t *testing.T) {
 }
 
 func TestClusterReunitesAfterLongPartition(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	bubble(t, 5, func(t *testing.T, c *cluster) {
 		c.settle()
 		lost, rest := c.nodes[4], c.nodes[:4]
@@ -194,6 +197,7 @@ func TestClusterReunitesAfterLongPartition(t *testing.T) {
 // A node that was declared failed at the end of a short partition need not wait for the next round
 // of joins.
 func TestShortPartitionHealsAtOnce(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle()
 		var took []time.Duration
@@ -257,6 +261,7 @@ func TestFailedNodeIsForgottenAfterADay(t *testing.T) {
 
 // Connections that drop all data are replaced before their node is declared failed, without the help of a third node.
 func TestHungConnectionsAreReplaced(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle()
 		for range 30 { // hang the connections at different points of the probe cycle
@@ -337,6 +342,7 @@ func TestUnreachableNodeDoesNotDisturbOthers(t *testing.T) {
 
 // Two nodes that cannot reach each other stay alive through indirect probes.
 func TestNodesThatCannotReachEachOtherStayAliveThroughOthers(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, cut := range map[string]func(c *cluster){
 		"both ways": func(c *cluster) { c.net.Cut(c.nodes[0].host, c.nodes[1].host) },
 		"one way":   func(c *cluster) { c.net.CutOneWay(c.nodes[0].host, c.nodes[1].host) },

@@ -21,6 +21,7 @@ import (
 // Every node reports once a second, and no node ever sees a load that is more than three seconds
 // old.
 func TestFreshLoadReportsReachAllNodes(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	const allowed = 3 // each node's latest report must be younger than this many seconds
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {

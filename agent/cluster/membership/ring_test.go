@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -59,6 +60,7 @@ func TestOnlyThreeRingPredecessorsContactASuspectNode(t *testing.T) {
 }
 
 func TestSuspectNodeIsDialedByFewNodes(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	bubble(t, 12, func(t *testing.T, c *cluster) {
 		for _, nd := range c.nodes {
 			nd.large.Store(true)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -188,6 +189,7 @@ func exampleReference(t *testing.T) *reference {
 }
 
 func TestHistoryCheckFindsEachViolation(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	w := func(start, end uint64, id byte, out outcome, rev uint64) op {
 		return op{kind: opWrite, start: start, end: end, id: cmdID(id), key: "s1", outcome: out, revision: rev}
 	}

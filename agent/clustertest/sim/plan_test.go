@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // fault is one entry of a plan.
@@ -125,6 +127,7 @@ func randomFor(seed uint64, purpose string) *rand.Rand {
 }
 
 func TestSeedDeterminesVariedFaultPlan(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	draw := func(seed uint64) []fault { return plan(randomFor(seed, "faults"), 5, 10*time.Minute, raftFaults()) }
 	if diff := cmp.Diff(draw(7), draw(7), cmp.AllowUnexported(fault{})); diff != "" {
 		t.Errorf("two plans of one seed differ (-first +second):\n%s", diff)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // machine is a store with its file and clocks.
@@ -109,6 +110,7 @@ func TestSettingTheClockDoesNotAgeTraces(t *testing.T) {
 }
 
 func TestDamagedFileKeepsTheRecordsBeforeTheDamage(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	m := newMachine(t)
 	for n := range 3 {
 		m.put(n, false, Used)

@@ -5,11 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/affinity"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func TestIdleSessionsOfKeysExpireEarlyIfThereAreTooMany(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	now := time.Unix(1e9, 0)
 	e := newTestEngine(&stubEngine{health: peer.Healthy})
 	o := newTestOwner(e, func() time.Time { return now })

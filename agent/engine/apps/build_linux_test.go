@@ -17,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	meter "github.com/ushercluster/usher/agent/engine/process"
 )
 
@@ -129,6 +130,7 @@ func TestNodeBuildsNothingUnlessItsFileSaysSo(t *testing.T) {
 }
 
 func TestFailedBuildIsExplainedAndLeavesThePreviousVersionServing(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for list, want := range map[string]string{
 		"broken": "uv failed with exit status 2", "hangs": "more than 10m0s (packages.timeout)", "large": "more than 1 MiB (packages.disk)",
 		"greedy": "4096 MiB of memory", "fills": "less than 512 MiB free", "no tool": "lacks the program uv",

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	meter "github.com/ushercluster/usher/agent/engine/process"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 func replacements() map[string]func(w *testServer) {
@@ -42,6 +44,7 @@ func TestAppWithDataServesUntilItsJobHasFinished(t *testing.T) {
 }
 
 func TestEndlessJobHoldsRequestsOnlyInTheLastMinute(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for cause, replace := range replacements() {
 		t.Run(cause, func(t *testing.T) {
 			withTestServer(t, func(w *testServer) {

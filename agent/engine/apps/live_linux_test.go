@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 const liveApp = "refresh: {script: r.py, every: 1h, live: true}\n"
@@ -44,6 +45,7 @@ func (w *scriptServer) firstCopy() string {
 }
 
 func TestLiveProcessGetsEachOutputAndStaysCurrent(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, settings := range map[string]string{"copied": liveApp, "read-only": liveApp + "read_only: [output]"} {
 		t.Run(name, func(t *testing.T) {
 			withOpenPage(t, settings, func(w *scriptServer) {

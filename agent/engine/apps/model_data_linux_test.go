@@ -65,6 +65,7 @@ func TestAppLosesNoSavedEntry(t *testing.T) {
 }
 
 func TestAppFindsTheOnlyNodeOnWhichItStarts(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	forSeeds(t, 2, 30, func(t *testing.T, r *rand.Rand) {
 		synctest.Test(t, func(t *testing.T) {
 			d := newDataModel(t, r)

@@ -6,11 +6,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func TestHomeKeepsPagesAndServesUntilAJobHasFinished(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	// Each of these is repeated every second, and reports whether the app has stopped.
 	for cause, stop := range map[string]func(d *dataModel, m *machine) bool{
 		"pause": func(d *dataModel, m *machine) bool {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	meter "github.com/ushercluster/usher/agent/engine/process"
 )
 
@@ -160,6 +161,7 @@ func TestOnlyNewDataStopsAProcessAtItsFirstRest(t *testing.T) {
 }
 
 func TestDeploymentKeepsAProcessWhileItsClientsUseTheApp(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, test := range map[string]struct{ polls, keeps time.Duration }{
 		"the client is silent":   {0, requestGrace},
 		"it polls for a while":   {3 * time.Minute, 3*time.Minute + requestGrace},

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // openReal opens a server that runs shell scripts as real processes.
@@ -31,6 +32,7 @@ func openReal(w *testServer) *Server {
 }
 
 func TestRealProcessStartFailuresAreExplained(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 	w.write("a/app.R", "", "b/main", "echo no database >&2; exit 3", "c/usher-app.yaml", "memory: 12MiB",
@@ -45,6 +47,7 @@ func TestRealProcessStartFailuresAreExplained(t *testing.T) {
 }
 
 func TestStoppingAppGetsItsSignalAndGracePeriod(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	w := &testServer{T: t, o: Options{Dir: filepath.Join(t.TempDir(), "apps")}}
 	pipe, saved := filepath.Join(w.o.Dir, "..", "pipe"), filepath.Join(w.o.Dir, "..", "saved")
@@ -180,6 +183,7 @@ func TestScanSkipsSpecialFilesAndRejectsReservedNames(t *testing.T) {
 
 // The app and its orphaned child both hold a pipe open, so the pipe reaches EOF only when both have exited.
 func TestNoProcessOutlivesAKilledEngine(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	const variable = "TEST_APPS_DIR"
 	if dir := os.Getenv(variable); dir != "" {
 		openReal(&testServer{T: t, o: Options{Dir: dir + "/apps", StateDir: dir + "/state"}})

@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/engine"
 	meter "github.com/ushercluster/usher/agent/engine/process"
 )
@@ -233,6 +234,7 @@ func TestDeployFailsIfFolderChangesDuringCopy(t *testing.T) {
 }
 
 func TestFailedDeploymentKeepsPreviousVersionServing(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, tt := range []struct{ file, text, want string }{
 		{"main", "exits", "exit status 1"},
 		{"main", "hangs", "not ready within 8s"},
@@ -310,6 +312,7 @@ func TestDamagedStoredVersionIsReplacedAtRestart(t *testing.T) {
 }
 
 func TestCyclicYAMLInOneAppsSettingsDoesNotAffectOtherApps(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "b/main", "v1", "b/"+settingsFile, "kind: &a {k: *a}\n#"+strings.Repeat(" ", maxFileBytes-100))
 		w.contains(w.get("ada", "/a/"), "v1")

@@ -10,6 +10,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // startSingle starts app a with one process and a folder for data.
@@ -20,6 +21,7 @@ func (w *testServer) startSingle(code string) {
 }
 
 func TestProcessesOfASingleAppNeverOverlap(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for cause, replace := range map[string]func(w *testServer){
 		"deployment":     func(w *testServer) { w.deploy("a/more", "x") },
 		"higher maximum": func(w *testServer) { w.deploy("a/"+settingsFile, "max_processes: 2") },
@@ -52,6 +54,7 @@ func TestProcessesOfASingleAppNeverOverlap(t *testing.T) {
 }
 
 func TestSingleAppReturnsToItsPreviousVersionAndStaysThere(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	withTestServer(t, func(w *testServer) {
 		w.startSingle("one")
 		w.deploy("a/main", "exits")
@@ -94,6 +97,7 @@ func TestSingleAppThatHasClosedItsPortGetsTimeToSave(t *testing.T) {
 }
 
 func TestKillOfASingleAppIsReportedAfterTheDeployment(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for code, downtime := range map[string]time.Duration{"ignores the signal": exitGrace, "finishes its work": busyGrace} {
 		withTestServer(t, func(w *testServer) {
 			if w.startSingle(code); downtime == busyGrace {

@@ -49,6 +49,7 @@ func (w *testServer) abandon(path string) {
 }
 
 func TestPlannedStopWaitsUntilAnAppWithDataIsAtRest(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	works := map[string]func(w *testServer){
 		"a request":             func(w *testServer) { go w.get("ada", "/a/save?for=2m"); w.wait(time.Second) },
 		"an abandoned request":  func(w *testServer) { w.abandon("save?for=2m") },

@@ -19,6 +19,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -185,6 +186,7 @@ func TestChangeNotificationRereadsLoadedDocuments(t *testing.T) {
 }
 
 func TestDemoDocumentsAreDeterministicAndOverwriteNothing(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	dirs := []string{filepath.Join(t.TempDir(), "new"), t.TempDir(), t.TempDir()}
 	for i, seed := range []uint64{1, 1, 2} {
 		testkit.OK(t, WriteDemoDocuments(dirs[i], seed))

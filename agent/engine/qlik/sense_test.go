@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/qlik/qliktest"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -124,6 +125,7 @@ func statusWith(t *testing.T, name string, d engine.ProductDriver, o engine.Opti
 }
 
 func TestSenseHealthCheckDecidesHealthAndLoad(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for body, want := range map[string]string{
 		`{"cpu":{"total":37.5},"apps":{"in_memory_docs":["a","b","z"],"loaded_docs":["b"],` +
 			`"active_docs":["SessionApp_1","z"]}}`: "=healthy 375 [b z]",
@@ -189,6 +191,7 @@ func TestBadSenseCredentialsLeaveEngineHealthy(t *testing.T) {
 }
 
 func TestSenseSavesAppOnlyAfterSuccessfulReload(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for name, c := range map[string]struct {
 		app, method, reply string
 		cancel             time.Duration

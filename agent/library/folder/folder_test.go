@@ -225,6 +225,7 @@ func TestPutDoesNotCopyContentFromLocallyModifiedFile(t *testing.T) {
 }
 
 func TestOpenRefusesForeignOrUnmountedFolderUnlessConfirmed(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	disk := Disk{1}
 	other := filepath.Join(t.TempDir(), "other")
 	open(t, other).Close()

@@ -7,10 +7,12 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
 func TestLongNamesAreEscapedReversiblyAndStayApart(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	rng := rand.New(rand.NewPCG(1, 2))
 	odd := []string{":", "%", "~", " ", ".", "\\", "\n", "\xff", "́", "Å", "가", "ß", "A", "%41"}
 	seen := map[string]string{}

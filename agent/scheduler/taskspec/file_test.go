@@ -213,6 +213,7 @@ func checkExport(t *testing.T, text string) {
 }
 
 func TestImportOfAnyExportChangesNothing(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, text := range awkward {
 		checkExport(t, text)
 	}

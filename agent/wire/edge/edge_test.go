@@ -312,6 +312,7 @@ func TestUsersOfTheOnlyDoorAreDisconnectedAfterALongerOutage(t *testing.T) {
 }
 
 func TestBackupDoorGetsUsersOnlyAsLastResort(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	inDMZ(t, func(z *dmz) {
 		first := z.door(1, secret)
 		c, second := z.visit("n1"), z.door(2, secret)

@@ -219,6 +219,7 @@ func TestTunnelOnSocketsForwardsAndCountsFrames(t *testing.T) {
 
 // Many frames go in both directions, in pieces of all sizes.
 func TestSlowReadersGetAllFramesUnchanged(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	onSockets(t, Config{}, func(f *socketTunnel) {
 		var work sync.WaitGroup
 		way := func(from, to net.Conn, masked bool, seed uint64) {

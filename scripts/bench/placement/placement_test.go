@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
@@ -25,6 +26,7 @@ func TestUserArrivalsDependOnlyOnTheSeed(t *testing.T) {
 }
 
 func TestGeneratedUsersProduceEachScenariosLoad(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	const length = 2 * time.Hour
 	busyWorkers := map[string]float64{
 		"equal": 0.7 * 4, "slow": 0.7 * 3.25, "reload": 0.7 * 3.3, "workers": 0.85 * 26, "websocket": 0.7 * 3.25,

@@ -216,6 +216,7 @@ func FuzzParseBolt(f *testing.F) {
 // TestParseBoltReadsLargeTreeAndChecksKeyOrder parses a tree with branch pages and multi-page values, and checks that keys out of
 // order are rejected.
 func TestParseBoltReadsLargeTreeAndChecksKeyOrder(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	path := filepath.Join(t.TempDir(), "db")
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true})
 	testkit.OK(t, err)

@@ -20,6 +20,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -140,6 +141,7 @@ func state(t testing.TB, dir string) map[string][32]byte {
 }
 
 func TestOpenRejectsDamagedFilesWithoutChangingThem(t *testing.T) {
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	wal := func(dir string) string { return filepath.Join(dir, "wal") }
 	stableDB := func(dir string) string { return filepath.Join(dir, "stable.db") }
 	meta := func(dir string) string { return filepath.Join(dir, "wal", metadb.FileName) }

@@ -1,0 +1,12 @@
+package consensus
+
+import (
+	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
+
+func TestMain(m *testing.M) {
+	testkit.CollectLessOften()
+	m.Run()
+}

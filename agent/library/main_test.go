@@ -1,0 +1,12 @@
+package library
+
+import (
+	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
+
+func TestMain(m *testing.M) {
+	testkit.CollectLessOften()
+	m.Run()
+}

@@ -1,0 +1,12 @@
+package scheduler
+
+import (
+	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
+
+func TestMain(m *testing.M) {
+	testkit.CollectLessOften()
+	m.Run()
+}

@@ -50,8 +50,8 @@ type Run struct {
 	remarks   []string // what the output must say about the run's start
 	stopped   []error  // the writable replicas that it may write to, but cannot wait for
 
-	leftChanges bool // see LeftChanges
-	consumes    bool // see MayHaveConsumed
+	leftChanges  bool // see LeftChanges
+	forbidsRetry bool // see ForbidsRetry
 }
 
 // runFiles is the part of a Run that concerns one library that is not writable.
@@ -75,8 +75,9 @@ type runFiles struct {
 	dirs   []fsm.FileChange       // the directory entries that the run publishes
 
 	keeping   folder.Keeping // set when the run is undone
-	consumes  bool           // see Run.MayHaveConsumed
+	consumes  bool           // see Run.declaresBothKinds
 	leftovers string         // see sortOutSpared
+	disputed  string         // a file that the failed run has left, and that is named after both its own output and another run's
 }
 
 // BeginRun waits until the folders have reached the revision at which the run was claimed, and saves a copy of each file that the
@@ -140,9 +141,9 @@ func (l *Libraries) BeginRun(ctx context.Context, cfg RunConfig) (_ *Run, err er
 		return nil, err
 	}
 
-	run.consumes = run.declaresBothKinds()
+	run.forbidsRetry = run.declaresBothKinds()
 	for _, p := range run.parts {
-		p.consumes = run.consumes
+		p.consumes = run.forbidsRetry
 		if !p.consumes || len(p.writes) == 0 {
 			continue
 		}

@@ -24,9 +24,9 @@ func (run *Run) Close(later bool) (note string) {
 	return strings.Join(run.notes, "\n")
 }
 
-// MayHaveConsumed reports whether a retry could succeed without the input that the run has consumed. A failure takes back its output, but
-// not its changes to the input.
-func (run *Run) MayHaveConsumed() bool { return run.consumes }
+// ForbidsRetry reports whether a retry of the closed run, if it has failed, could succeed with wrong results: without the input that it has
+// consumed, or with the rows of a temporary file that it has left.
+func (run *Run) ForbidsRetry() bool { return run.forbidsRetry }
 
 // end makes the run's files match the cluster state at revision or later. Revision 0 means that nothing was published.
 func (run *Run) end(revision uint64) {
@@ -39,6 +39,11 @@ func (run *Run) end(revision uint64) {
 		}
 		if p.leftovers != "" {
 			run.notes = append(run.notes, p.leftovers)
+		}
+		if p.disputed != "" && run.cfg.Program {
+			run.forbidsRetry = true
+			run.notes = append(run.notes, fmt.Sprintf("library %s: the run is not retried, because it could append to %q, which stays "+
+				"in case it is another run's; give the tasks' files different names", p.r.name, p.disputed))
 		}
 		run.notes = append(run.notes, p.keptNote()...)
 		for _, file := range p.taken {

@@ -3,10 +3,13 @@ package library
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/base/glob"
 	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Others keep working while a run writes its declared files:
@@ -14,12 +17,25 @@ import (
 //   - A version from the cluster is installed at once, unless the run has changed or opened the file. It is then an arrival. The run may
 //     consume it, and a failure puts it back.
 //   - Another run makes temporary files under names that tools such as mktemp choose. So while one is working, new files fail nobody.
+//     A failed run takes back only those that are named after its own output.
 
 // spare reports whether a new, undeclared file may be another run's temporary file. If so, it tells the runs in the folder, because the
 // last of them to end would otherwise be blamed for a file that an earlier one has left. The caller holds r.runsMu.
 func (p *runFiles) spare(path string) bool {
 	if p.isPublished(path) {
 		return false
+	}
+
+	// The retry or the next run would append to a failed run's temporary file, and publish those rows twice.
+	isUndone := p.keeping != folder.Keeping{}
+	if isUndone && p.isNamedAfterOutput(path) {
+		isRival := func(other *runFiles) bool { return other != p && other.isNamedAfterOutput(path) }
+		if !slices.ContainsFunc(slices.Collect(maps.Values(p.r.runs)), isRival) {
+			return false
+		}
+
+		// b.tmp may be that of a run which declares b.csv beside this one's b.xlsx, and which would succeed without its beginning.
+		p.disputed = path
 	}
 
 	p.r.mu.Lock()
@@ -33,6 +49,22 @@ func (p *runFiles) spare(path string) bool {
 		p.beside[run.task] = true
 	}
 	return true
+}
+
+// isNamedAfterOutput reports whether a name differs from a declared one only in its last extension, as out/a.csv.tmp and out/a.tmp do
+// from out/a.csv.
+func (p *runFiles) isNamedAfterOutput(name string) bool {
+	if path.Ext(name) == "" { // Any run may get salesXq3zK1 from mktemp, although it would match sales*.csv.
+		return false
+	}
+
+	stemOf := func(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
+	stem := stemOf(fsm.FoldPath(name))
+
+	return slices.ContainsFunc(p.writes, func(pattern string) bool {
+		hasName := path.Base(stemOf(pattern)) != "*" // Without its extension, out/*.csv would match any file.
+		return glob.Matches(pattern, stem) || hasName && glob.Matches(stemOf(pattern), stem)
+	})
 }
 
 // isBesideDeclared reports whether another run declares files in the folder. The caller holds r.runsMu.

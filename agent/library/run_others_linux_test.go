@@ -89,7 +89,7 @@ func withExports(t *testing.T, first, second string, test func(t *testing.T, m *
 func TestRunSparesAnotherRunsTemporaryFileWhateverItsName(t *testing.T) {
 	testtier.Cluster(t, "is among the slowest tests of its package")
 	for _, temporary := range []string{
-		"tmp.Xq3zK1", "out/tmp.Xq3zK1", "out/.b.json.Xq3zK1", "out/sedXq3zK1", "tmp.Xq3zK1/rows", "out/b.tmp", "out/a.csv.tmp", "out/a.sql",
+		"tmp.Xq3zK1", "out/tmp.Xq3zK1", "out/.b.json.Xq3zK1", "out/sedXq3zK1", "tmp.Xq3zK1/rows", "out/b.tmp", "out/a.sql",
 	} {
 		for _, succeeds := range []bool{true, false} {
 			t.Run(fmt.Sprint(temporary, "/", succeeds), func(t *testing.T) {
@@ -108,6 +108,71 @@ func TestRunSparesAnotherRunsTemporaryFileWhateverItsName(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestRetryBesideAnotherRunDoesNotAppendToItsEarlierTemporaryFile(t *testing.T) {
+	for name, test := range map[string]struct{ declared, temporary string }{
+		"an added extension":    {"a.csv", "a.csv.tmp"},
+		"a replaced extension":  {"a.csv", "a.part"},
+		"a pattern":             {"*.csv", "a.csv.tmp"},
+		"a name in other cases": {"a.csv", "A.TMP"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withExports(t, test.declared, "b.json", func(t *testing.T, m *machine, a, b *Run) {
+				m.write(test.temporary, "row\n")
+				_, err := m.endProgram(a, false, false)
+				testkit.OK(t, err)
+				if got, want := fmt.Sprint(m.aside()), "["+test.temporary+"=row\n]"; got != want {
+					t.Errorf("%q is set aside, want %q", got, want)
+				}
+
+				if a.ForbidsRetry() {
+					t.Error("ForbidsRetry = true, although the run has left nothing")
+				}
+
+				retry := m.beginProgramOf("a", RunConfig{Writes: []string{"documents/" + test.declared}})
+				earlier, _ := os.ReadFile(m.at(test.temporary))
+				m.write(test.temporary, string(earlier)+"row\n")
+				testkit.OK(t, os.Rename(m.at(test.temporary), m.at("a.csv")))
+				_, err = m.endProgram(retry, true, false)
+				testkit.OK(t, err)
+				m.wantFiles("a.csv", "row\n")
+
+				_, err = m.endProgram(b, true, false)
+				testkit.OK(t, err)
+			})
+		})
+	}
+}
+
+func TestRunLeavesAFileThatMayBeAnothersAndForbidsARetryThatCouldAppendToIt(t *testing.T) {
+	for name, test := range map[string]struct {
+		first, second, temporary string
+		succeeds, forbidsRetry   bool
+	}{
+		"it is named after both":  {"b.xlsx", "b.csv", "b.tmp", false, true},
+		"the other is compressed": {"b.csv", "b.csv.gz", "b.csv.tmp", false, true},
+		"the first run succeeds":  {"b.xlsx", "c.csv", "b.tmp", true, false},
+		"mktemp has named it":     {"b*.xlsx", "c.csv", "bXq3zK1", false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withExports(t, test.first, test.second, func(t *testing.T, m *machine, a, b *Run) {
+				m.write(test.temporary, "first\n")
+				output, err := m.endProgram(a, test.succeeds, false)
+				testkit.OK(t, err)
+				saysSo := strings.Contains(output, "not retried") && strings.Contains(output, test.temporary)
+				if a.ForbidsRetry() != test.forbidsRetry || saysSo != test.forbidsRetry {
+					t.Errorf("ForbidsRetry = %t with the output %q, want %t", a.ForbidsRetry(), output, test.forbidsRetry)
+				}
+
+				m.write(test.temporary, m.file(test.temporary)+"last\n")
+				testkit.OK(t, os.Rename(m.at(test.temporary), m.at(test.second)))
+				_, err = m.endProgram(b, true, false)
+				testkit.OK(t, err)
+				m.wantFiles(test.second, "first\nlast\n")
+			})
+		})
 	}
 }
 

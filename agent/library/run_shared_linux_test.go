@@ -146,8 +146,8 @@ func TestOutputOfAFailedProgramThatMayHaveConsumedItsInputDoesNotExpire(t *testi
 				if len(kept) != 1 || !strings.Contains(output, ".usher/"+test.place) {
 					t.Errorf("%s has %q and the output is %q, want the file there", test.place, kept, output)
 				}
-				if hasInput := len(test.writes) > 1; run.MayHaveConsumed() != hasInput {
-					t.Errorf("MayHaveConsumed = %t, want %t", run.MayHaveConsumed(), hasInput)
+				if hasInput := len(test.writes) > 1; run.ForbidsRetry() != hasInput {
+					t.Errorf("ForbidsRetry = %t, want %t", run.ForbidsRetry(), hasInput)
 				}
 			})
 		})

@@ -82,7 +82,7 @@ type unsafeRetry struct {
 	slowFlush
 }
 
-func (*unsafeRetry) MayHaveConsumed() bool { return true }
+func (*unsafeRetry) ForbidsRetry() bool { return true }
 
 func TestFailedProgramIsNotRetriedIfItMayHaveConsumedItsInput(t *testing.T) {
 	bubble(t, func(t *testing.T) {

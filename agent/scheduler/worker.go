@@ -352,7 +352,7 @@ func (j *job) launch(node context.Context, sent, ends time.Time) (out Outcome, p
 		out.Output = j.withNote(note, out.Output)
 	}
 
-	if run, ok := files.(interface{ MayHaveConsumed() bool }); ok && out.Err != nil && run.MayHaveConsumed() {
+	if run, ok := files.(interface{ ForbidsRetry() bool }); ok && out.Err != nil && run.ForbidsRetry() {
 		out.Permanent = true
 	}
 	return out, published

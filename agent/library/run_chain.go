@@ -166,34 +166,32 @@ func (run *Run) checkParts(ctx context.Context, hasDependents bool) (notes []str
 			continue
 		}
 
-		err = p.checkUnchanged(strays)
-		mayBeProgramsOwn := run.cfg.Program && (run.cfg.Direct || len(run.cfg.Writes) > 0) // It may not, with fsm.WritesNothing.
-		matters := mayBeProgramsOwn || run.writesAnywhere() && hasDependents
-		if err != nil && matters {
-			return notes, run.final(err)
+		// A file that is still open for writing belongs to another program.
+		strays = slices.DeleteFunc(strays, func(path string) bool { return p.f.Writers(path) == folder.SomeWriters })
+		if len(strays) == 0 {
+			continue
 		}
-		if err != nil {
-			notes = append(notes, err.Error())
+
+		published := slices.IndexFunc(strays, p.isPublished)
+		left := tally{len(strays), strays[max(published, 0)], "it changed during task " + run.cfg.Task + ", and the library is not writable"}
+		text := left.text("not published") + "; if it is the task's output, declare it with --writes; otherwise add it to the library's " +
+			"--ignore; see docs/reference/tasks.md#declared-output"
+
+		// Beside declared output, a new file is usually a by-product, such as R's Rplots.pdf or a log. It fails the program only if a
+		// dependent may need it. But other nodes would keep reading the old content of a published file.
+		hasOutput := run.cfg.Program && len(run.cfg.Writes) > 0
+		isDirectProgram := run.cfg.Program && run.cfg.Direct
+		mayBeMissed := hasOutput && published >= 0 || hasDependents && (hasOutput || run.writesAnywhere())
+		if isDirectProgram || mayBeMissed {
+			return notes, run.final(fmt.Errorf("library %s: %s", p.r.name, text))
+		}
+
+		notes = append(notes, "library "+p.r.name+": "+text)
+		if hasOutput {
+			p.r.noteEvent(warnLeftovers, text)
 		}
 	}
 	return notes, nil
-}
-
-// checkUnchanged returns an error for the files that have changed during the run in a library that does not publish them. A file that is
-// still open for writing belongs to another program.
-func (p *runFiles) checkUnchanged(strays []string) error {
-	var left tally
-	for _, path := range strays {
-		if p.f.Writers(path) != folder.SomeWriters {
-			left.add(path, "it changed during the run, and the library is not writable")
-		}
-	}
-	if left.files == 0 {
-		return nil
-	}
-
-	return fmt.Errorf("library %s: %s; if it is the task's output, declare it with --writes; otherwise see "+
-		"docs/reference/tasks.md#declared-output", p.r.name, left.text("not published"))
 }
 
 // awaitScan waits for a whole scan that has begun after the end of the run's work.

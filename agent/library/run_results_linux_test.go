@@ -14,27 +14,38 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestChangeInALibraryThatTheTaskDoesNotNameFailsEveryProgramThatWrites(t *testing.T) {
+func TestChangeInALibraryThatTheTaskDoesNotNameFailsAProgramIfOthersWouldMissIt(t *testing.T) {
+	export := RunConfig{Writes: []string{"second/a.csv"}}
 	for name, test := range map[string]struct {
-		cfg   RunConfig
-		fails bool
+		cfg                         RunConfig
+		path                        string
+		hasDependents, fails, warns bool
 	}{
-		"it is direct":              {RunConfig{Direct: true}, true},
-		"it declares another path":  {RunConfig{Writes: []string{"second/a.csv"}}, true},
-		"it declares that it won't": {RunConfig{}, false},
+		"it is direct":                    {cfg: RunConfig{Direct: true}, path: "Rplots.pdf", fails: true},
+		"a published file changes":        {cfg: export, path: "b.csv", fails: true},
+		"a new file, with dependents":     {cfg: export, path: "Rplots.pdf", hasDependents: true, fails: true},
+		"a new file, without them":        {cfg: export, path: "Rplots.pdf", warns: true},
+		"it declares that it won't write": {path: "b.csv"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withOutputLibrary(t, func(t *testing.T, a, _ *machine) {
 				a.c.mustApply(&fsm.PutLibrary{Name: "second", Copies: 1, Least: 1})
+				a.change("b.csv", "published")
 				sleepAndSettle(time.Minute)
 
 				run := a.beginProgramOf("export", test.cfg)
-				a.write("f", "new")
-				output, err := a.endProgram(run, true, false)
+				a.write(test.path, "new")
+				output, err := a.endProgram(run, true, test.hasDependents)
 				if (err != nil) != test.fails || isRetried(err) {
 					t.Errorf("the run ends with %v, want a permanent failure: %t", err, test.fails)
 				}
-				wantText(t, "the error or the output", fmt.Sprint(err, output), `"f" is not published`)
+				named := fmt.Sprintf("%q is not published", test.path)
+				wantText(t, "the error or the output", fmt.Sprint(err, output), named, "--ignore")
+
+				if test.warns {
+					sleepAndSettle(time.Minute)
+					a.wantReport(named)
+				}
 			})
 		})
 	}

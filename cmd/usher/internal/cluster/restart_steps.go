@@ -41,7 +41,7 @@ func upgradeSteps(f facts) []upgradeStep {
 			"these direct programs have different tags, and will share a node if any node offers one of each",
 			"to keep them apart, use tags on separate nodes"},
 		{"other_libraries", f.tasksWith(func(t api.Task) bool { return t.Program != "" && f.hasOutput(t) }),
-			"these programs with --writes will fail if something else saves files in any library that is not writable",
+			"these programs will fail if a published file changes in another library that is not writable; with dependents, any file counts",
 			"add such files to the library's --ignore; that flag replaces the list, so repeat its patterns"},
 		{"all_of", f.tasksWith(func(t api.Task) bool { return slices.ContainsFunc(t.Triggers, isAllOf) }),
 			"these tasks have all-of; if the schedules are staggered and the chain is a round behind, it stays so",

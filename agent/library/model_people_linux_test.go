@@ -141,7 +141,7 @@ func (m *peopleModel) round(here, other *machine) {
 	}
 	kept := slices.AppendSeq(textsAtPlaces(t, output), maps.Values(want))
 	for name, text := range left {
-		if !slices.Contains(kept, text) && text != before[name] {
+		if !slices.Contains(kept, text) && text != before[name] && text != "" {
 			m.failf("%s held %q, which is neither in the library nor at a place in the output %q", name, text, output)
 		}
 	}

@@ -91,11 +91,20 @@ func (p *runFiles) end(revision uint64, succeeded bool) error {
 	if err := errors.Join(p.f.Note(wrote, p.taken), p.f.KeepTaken(p.taken)); err != nil {
 		return err
 	}
+	defer p.dropRedundant(ctx, p.taken)
 	return p.finish(p.f.Put, slices.Concat(wrote, strays, entries, p.sortOutSpared()), true)
+}
+
+// dropRedundant spares operators the warning about failed runs that have lost nothing.
+func (p *runFiles) dropRedundant(ctx context.Context, published map[string]folder.File) {
+	if err := p.f.DropRedundantUndone(ctx, published); err != nil {
+		p.r.log.Warn().Err(err).Msg("cannot delete the redundant output of a failed run")
+	}
 }
 
 // undo ends a run that has failed.
 func (p *runFiles) undo(ctx context.Context) error {
+	defer p.dropRedundant(ctx, nil)
 	defer p.restoreDirs()
 	p.keeping = p.f.NewKeeping()
 	entries, err := p.undoTree(ctx, p.keeping.Aside)

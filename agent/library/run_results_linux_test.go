@@ -75,6 +75,76 @@ func TestOutputThatIsTakenBackRaisesAWarningUntilItExpires(t *testing.T) {
 	})
 }
 
+func TestOutputThatIsTakenBackRaisesNoWarningIfNothingOfItIsLost(t *testing.T) {
+	testtier.Cluster(t, "takes more than a second")
+	for name, test := range map[string]struct {
+		failed, next string // what the failed run and its successor write
+		warns        bool
+	}{
+		"it is empty":                  {"", "", false},
+		"the next run completes it":    {"north\n", "north\nsouth\n", false},
+		"the next run has other rows":  {"north\n", "south\nwest\n", true},
+		"the next run has fewer rows":  {"north\nsouth\n", "north\n", true},
+		"the next run changes nothing": {"north\n", "", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withOutputLibrary(t, func(t *testing.T, a, _ *machine) {
+				run := a.beginProgram("documents/out/*")
+				a.write("out/errors", "")
+				a.write("out/ledger.csv", test.failed)
+				_, err := a.endProgram(run, false, false)
+				testkit.OK(t, err)
+
+				sleepAndSettle(time.Minute)
+				if test.failed == "" {
+					a.wantReport("")
+				}
+
+				run = a.beginProgram("documents/out/*")
+				if test.next != "" {
+					a.write("out/ledger.csv", test.next)
+				}
+				_, err = a.endProgram(run, true, false)
+				testkit.OK(t, err)
+
+				sleepAndSettle(time.Minute)
+				if test.warns {
+					a.wantReport("a failed run's output")
+				} else {
+					a.wantReport("")
+				}
+			})
+		})
+	}
+}
+
+func TestOutputThatWasDeletedForLackOfSpaceKeepsItsWarningBesideAnEmptyFile(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		a, free := c.machine(1), new(atomic.Int64)
+		free.Store(50 << 30)
+		a.space = func(string) (int64, int64, error) { return free.Load(), 100 << 30, nil }
+		a.start(c)
+		c.awaitReplicas(1)
+
+		run := a.beginProgram("documents/out/*")
+		a.write("out/errors", "")
+		a.write("out/ledger.csv", strings.Repeat("row\n", 1<<16))
+		free.Store(100<<30/50 + 1<<20) // one MiB beyond the reserve
+		run.Close(false)
+		sleepAndSettle(time.Minute)
+		if kept, _ := filepath.Glob(a.at(".usher/undone/*/out/*")); len(kept) != 1 {
+			t.Fatalf("%q are kept, want only the empty file", kept)
+		}
+
+		free.Store(50 << 30)
+		_, err := a.endProgram(a.beginProgram("documents/out/*"), true, false)
+		testkit.OK(t, err)
+		sleepAndSettle(time.Minute)
+		a.wantReport("a failed run's output")
+	})
+}
+
 // withNearlyFullDisk runs a test on one of two nodes with a writable library. Its disk has less free space than the reserve.
 func withNearlyFullDisk(t *testing.T, test func(t *testing.T, a, b *machine, freeSpace func())) {
 	inBubble(t, func(t *testing.T) {

@@ -1,8 +1,11 @@
 package folder
 
 import (
+	"bytes"
 	"cmp"
+	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"path"
 	"path/filepath"
@@ -11,7 +14,7 @@ import (
 	"time"
 )
 
-// Undoing a run deletes nothing, because a file that the run wrote may be the only copy of what it has fetched. Files that are certainly
+// Undoing a run deletes no content, because a file that the run wrote may be the only copy of what it has fetched. Files that are certainly
 // the run's go below undone, where they expire. A task may fail every minute, so they also have a limit of space. The others are set
 // aside, and do not expire. A warning reports both.
 
@@ -19,6 +22,8 @@ const (
 	keepUndoneFor = 7 * 24 * time.Hour
 	undoneShare   = 10       // undone may use one in this many of the bytes that would be free without it
 	leastUndone   = 64 << 10 // the size with which a smaller file counts, which limits the number of files
+
+	incomplete = ".usher" // an empty directory that marks a run's files if one of them was deleted for lack of space
 )
 
 // Keeping names the directories for the files that undoing one run takes back. They are values for File.KeepIn.
@@ -98,9 +103,65 @@ func (f *Folder) ExpireUndone() error {
 
 	for _, file := range beyondShare(files, f.FreeSpace()) {
 		f.cfg.Log.Warn().Str("kept", file.name).Msg("deleting a file of a failed run, because such files use too much of the disk")
-		err = errors.Join(err, f.root.Root.Remove(file.name))
+		run, _, _ := strings.Cut(strings.TrimPrefix(file.name, undone+"/"), "/")
+		err = errors.Join(err, f.root.Root.Remove(file.name), f.root.MkdirAll(path.Join(undone, run, incomplete), 0o700))
 	}
 	return err
+}
+
+// DropRedundantUndone deletes the output of each failed run of which nothing is lost: every file is empty, or is the beginning of its
+// version in published. A later success alone proves nothing, because the failed run may have consumed its input.
+func (f *Folder) DropRedundantUndone(ctx context.Context, published map[string]File) (err error) {
+	dirs, _ := fs.Glob(f.root.FS(), undone+"/*") // The pattern is valid.
+	for _, dir := range dirs {
+		files := f.undoneIn(dir)
+		mayBeOnlyCopy := func(file undoneFile) bool {
+			if info, err := f.root.Root.Lstat(file.name); err == nil && info.Size() == 0 {
+				return false
+			}
+			name := strings.TrimPrefix(file.name, dir+"/")
+			_, isPublished := published[name]
+			return !isPublished || !f.beginsWith(ctx, name, file.name)
+		}
+		if len(files) == 0 || slices.ContainsFunc(files, mayBeOnlyCopy) {
+			continue
+		}
+
+		// The comparison is too slow for the lock, and the directory's run may still have been adding files.
+		f.mu.Lock()
+		if f.IsGone(path.Join(dir, incomplete)) && slices.Equal(files, f.undoneIn(dir)) {
+			err = errors.Join(err, f.root.RemoveAll(dir))
+		}
+		f.mu.Unlock()
+	}
+	return err
+}
+
+// beginsWith reports whether the file name begins with the content of the file prefix. It returns false after any error.
+func (f *Folder) beginsWith(ctx context.Context, name, prefix string) bool {
+	whole, err := f.root.Root.Open(name)
+	if err != nil {
+		return false
+	}
+	defer whole.Close()
+
+	part, err := f.root.Root.Open(prefix)
+	if err != nil {
+		return false
+	}
+	defer part.Close()
+
+	want, got := make([]byte, 64<<10), make([]byte, 64<<10)
+	for ctx.Err() == nil {
+		n, err := part.Read(want)
+		if err != nil {
+			return errors.Is(err, io.EOF)
+		}
+		if _, err := io.ReadFull(whole, got[:n]); err != nil || !bytes.Equal(got[:n], want[:n]) {
+			return false
+		}
+	}
+	return false
 }
 
 // undoneIn returns the files below dir, as far as they can be listed.

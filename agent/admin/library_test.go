@@ -336,7 +336,8 @@ func TestUploadFailsWithAdviceBeforeSendingTheBody(t *testing.T) {
 			r.files(n1).err = tt.err
 			body := strings.NewReader(strings.Repeat("x", 2<<20))
 			_, err := r.client(n1, r.tok.Admin).Upload(context.Background(), "sales", body, body.Size())
-			if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != tt.code || !strings.Contains(p.Detail, tt.says) || !strings.Contains(p.Next, tt.next) {
+			p, ok := errors.AsType[*api.Problem](err)
+			if !ok || p.Code != tt.code || !strings.Contains(p.Detail, tt.says) || !strings.Contains(p.Next, tt.next) {
 				t.Errorf("Upload = %v (%+v), want %s with %q and the next step %q", err, p, tt.code, tt.says, tt.next)
 			}
 			if body.Len() != int(body.Size()) {

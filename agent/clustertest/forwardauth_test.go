@@ -142,7 +142,9 @@ func TestForwardAuthRefusesAHostThatOnlyAnyHostMatchesUnlessItIsListed(t *testin
 				t.Error("the status has no warning about user.forward_hosts, want one")
 			}
 
-			c.set("user.forward_hosts", "bi.example")
+			if got := must(n.API().SetSetting(t.Context(), "user.forward_hosts", "bi.example")).Warnings; len(got) > 0 {
+				t.Errorf("setting user.forward_hosts warns %q, want no warning", got)
+			}
 			c.Settle()
 			for host, want := range map[string]int{
 				"WIKI.example.:8080": http.StatusOK, "a.labs.example": http.StatusOK, "bi.example": http.StatusOK,

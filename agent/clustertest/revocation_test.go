@@ -196,6 +196,8 @@ func TestStartingDoorRefusesARevokedTokenHoweverItIsPresented(t *testing.T) {
 			"a name":         func(token string) (string, string) { return "Authorization", basic(token + ":") },
 			"its own header": func(token string) (string, string) { return "X-Usher-Token", token },
 			"a signed token": func(string) (string, string) { return "Authorization", "Bearer " + signed },
+
+			"a signed token in its own header": func(string) (string, string) { return "X-Usher-Token", signed },
 		} {
 			set(t, c.Node(1), "sign_in.jwt", "true")
 			token := must(client.CreateUserToken(ctx, api.UserTokenSpec{User: "ada"}))

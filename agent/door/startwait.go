@@ -22,7 +22,8 @@ func (d *Door) awaitState() {
 func hasCredential(q *http1.Request) bool {
 	var r request // only for its scratch space
 	for i := range q.Len() {
-		if bytes.Contains(q.Value(i), []byte(cookie.Pass)) || bytes.Contains(q.Value(i), []byte(userTokenPrefix)) {
+		isNamed := http1.EqualFold(q.Name(i), tokenFieldName) || bytes.Contains(q.Value(i), []byte(cookie.Pass))
+		if isNamed || bytes.Contains(q.Value(i), []byte(userTokenPrefix)) {
 			return true
 		}
 

@@ -162,8 +162,11 @@ func Unreached(v fsm.View, key string) (names []string) {
 			reached = v.Published(a) == v.Published(nil)
 		case portalAtRoot:
 			reached = atRoot(v.For(a), a) == atRoot(v, nil)
-		case string(fsm.SignInHosts), string(fsm.UserForwardHosts): // They are meant for the default application alone.
+		case string(fsm.SignInHosts): // They are meant for the default application alone.
 			reached = fsm.TextKey(key).In(v) == "" || !grant.DefaultUnused(v)
+		case string(fsm.UserForwardHosts): // They are also meant for an application with the host *.
+			hasAnyHost := slices.ContainsFunc(v.Applications(), (*fsm.Application).HasAnyHost)
+			reached = fsm.TextKey(key).In(v) == "" || !grant.DefaultUnused(v) || hasAnyHost
 		default:
 			reached = !a.HasSetting(key) || fsm.TextKey(key).In(v.For(a)) == fsm.TextKey(key).In(v)
 		}

@@ -144,7 +144,9 @@ func TestRestartListsTheUpgradeStepsUntilTheClusterIsUpgraded(t *testing.T) {
 		prepare   func(*restartingAPI)
 		want, not []string
 	}{
-		{"--all --dry-run", unchanged, []string{"exit 0", "found 1 upgrade step", step, "book", notes}, []string{"POST /", "cannot check", "\x1b"}},
+		{"--all --dry-run", unchanged, []string{"exit 0", "found 1 upgrade step", step, "book", notes},
+			[]string{"POST /", "cannot check", "\x1b"}},
+		{"b --dry-run", unchanged, []string{"exit 2", "concerns the whole cluster"}, []string{notes}},
 		{"--all --dry-run --output json", unchanged, []string{"exit 0", `"id": "program_attempts"`, `"unchecked": []`}, []string{"POST /"}},
 		{"--all --dry-run", operator, []string{"exit 6", step, "cannot check the join tokens: this needs the role admin"}, nil},
 		{"--all --dry-run --output json", upgraded, []string{"exit 0", `"steps": []`}, []string{"/v1/tasks"}},

@@ -183,13 +183,13 @@ func TestScanSkipsSpecialFilesAndRejectsReservedNames(t *testing.T) {
 
 // The app and its orphaned child both hold a pipe open, so the pipe reaches EOF only when both have exited.
 func TestNoProcessOutlivesAKilledEngine(t *testing.T) {
-	testtier.Cluster(t, "is among the slowest tests of its package")
 	const variable = "TEST_APPS_DIR"
 	if dir := os.Getenv(variable); dir != "" {
 		openReal(&testServer{T: t, o: Options{Dir: dir + "/apps", StateDir: dir + "/state"}})
 		io.Copy(io.Discard, os.Stdin)
 		return
 	}
+	testtier.Cluster(t, "is among the slowest tests of its package")
 	t.Parallel()
 	w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 	w.write("apps/a/usher-app.yaml", "keep: 1",

@@ -64,6 +64,9 @@ func nodeRestart(c *command.Call) error {
 		return command.Usage("omit one of them", "--all cannot be given with NODE or --self")
 	}
 	if c.CLI.Bool("dry-run") {
+		if c.CLI.Bool("self") || c.Arg(0) != "" {
+			return command.Usage("run usher node restart --all --dry-run", "--dry-run concerns the whole cluster, not one node")
+		}
 		return listUpgradeSteps(c)
 	}
 

@@ -72,6 +72,7 @@ func (h *Host) PrintRestored(o *output.Printer, c *cli.Context, a InitResult) {
 	printAfterRestore(o, a)
 
 	if a.Drill && c.IsSet("apps") && !c.Bool("apps") {
-		o.Line("\nThe engine for apps is stopped, because apps would use the original's secrets. To start it:\n\n  sudo usher service start --apps")
+		o.Line("\nThe engine for apps is stopped, because apps would use the original's secrets. To start it:\n")
+		o.Line("  sudo usher service start --apps")
 	}
 }

@@ -430,7 +430,7 @@ func TestDrainingNodeKeepsItsGroupOnlyWhileAnEarlierRunWorks(t *testing.T) {
 	})
 }
 
-func TestGroupLeavesABrokenNodeOnlyWhenThatIsDrained(t *testing.T) {
+func TestLastAttemptLeavesABrokenNodeOnceItsGroupIsIdle(t *testing.T) {
 	withBookkeeping(t, func(t *testing.T, b *bookkeeping) {
 		n, other := b.begin("slow", 5*time.Second)
 		b.mu.Lock()
@@ -439,12 +439,9 @@ func TestGroupLeavesABrokenNodeOnlyWhenThatIsDrained(t *testing.T) {
 
 		b.wantRuns(other, map[string]bool{"flaky": false, "close": true})
 		b.awaitIdle(other)
-		if ran := b.nodesOf("flaky"); !slices.Equal(ran, []*Node{n, n, n}) {
-			t.Errorf("the program had %d attempts, want three on the group's node", len(ran))
+		if o := other.Agent.View().LastOccurrence("flaky"); o.State != fsm.OccurrenceSucceeded || o.Attempt != 3 {
+			t.Errorf("the run has %s in attempt %d, want the third to succeed", o.State, o.Attempt)
 		}
-
-		b.succeeds(other.API().Drain(t.Context(), n.Name, api.StateChange{}))
-		b.wantRuns(other, map[string]bool{"flaky": true})
 	})
 }
 

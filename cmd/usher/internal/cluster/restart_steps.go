@@ -35,7 +35,7 @@ func upgradeSteps(f facts) []upgradeStep {
 			"these tasks keep their three attempts, so they may repeat a POST or PATCH",
 			"where a repetition does harm, run usher task set NAME --attempts 1"},
 		{"undeclared_writes", f.tasksWith(func(t api.Task) bool { return f.isInGroup(t) && len(t.Writes) == 0 }),
-			"these programs have no --writes, so they will wait for the crashed node of any program in their group",
+			"these programs have no --writes, so they will wait for their group's crashed node, unless after TASK failed starts them",
 			"if a program uses no library, run usher task set NAME --writes none"},
 		{"shared_node", f.tasksWith(f.mayMeetOtherTag),
 			"these direct programs have different tags, and will share a node if any node offers one of each",

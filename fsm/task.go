@@ -413,11 +413,11 @@ func (t *tx) storeTask(is *Task, writes []string) {
 }
 
 // runProgramsOnce gives one attempt to the programs that have the former default. That cannot be told from a choice, but a missing retry
-// raises a warning, and a repeated booking does not.
+// raises a warning, and a repeated booking does not. Only a retry delay shows that retries are wanted.
 func (t *tx) runProgramsOnce() {
 	const formerDefault = 3
 	for _, old := range all[*Task](t.txn, tableTasks) {
-		if old.Action == ActionExec && old.Attempts == formerDefault {
+		if old.Action == ActionExec && old.Attempts == formerDefault && old.RetryDelay == 0 {
 			row := *old
 			row.Modified, row.Attempts = t.rev, 1
 			t.put(tableTasks, &row)

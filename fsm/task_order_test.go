@@ -81,3 +81,19 @@ func TestProgramsThatDeclareNothingWaitForEachOtherFromLevel17(t *testing.T) {
 		}
 	}
 }
+
+func TestProgramWithARetryDelayKeepsItsThreeAttemptsAtLevel17(t *testing.T) {
+	r := newRecorder(t, "testdata/level-16")
+	r.next = 1 << 58
+	r.restore("end.snapshot.gz")
+	r.now = r.f.View().At()
+
+	task := Task{Name: "fetch", Action: ActionExec, Program: "p", Attempts: 3, RetryDelay: time.Minute}
+	task.Every, task.Timeout, task.CatchUp = time.Hour, time.Hour, time.Hour
+	r.ok(&PutTask{Task: task})
+	r.toLevel(LevelRunOnce)
+
+	if got := r.f.View().Task(task.Name).Attempts; got != 3 {
+		t.Errorf("the task has %d attempts, want 3", got)
+	}
+}

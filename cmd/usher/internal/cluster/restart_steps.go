@@ -28,7 +28,7 @@ type upgradeStep struct {
 // replaces this table, and the functions that it calls.
 func upgradeSteps(f facts) []upgradeStep {
 	return []upgradeStep{
-		{"program_attempts", f.tasksWith(func(t api.Task) bool { return t.Program != "" && t.Attempts == 3 }),
+		{"program_attempts", f.tasksWith(func(t api.Task) bool { return t.Program != "" && t.Attempts == 3 && t.RetryDelay == 0 }),
 			"BEFORE THE UPGRADE: these programs have three attempts, and will get one",
 			"if a program is safe to repeat, run usher task set NAME --attempts 4 now, or give it --attempts 3 after the upgrade"},
 		{"request_attempts", f.tasksWith(repeatsRequest),

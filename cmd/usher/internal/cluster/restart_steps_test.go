@@ -3,6 +3,7 @@ package cluster
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm"
@@ -28,6 +29,7 @@ func taskStepCases() []stepCase {
 	return []stepCase{
 		{"program_attempts", facts{tasks: []api.Task{
 			{Name: "three", Program: "p", Attempts: 3}, {Name: "four", Program: "p", Attempts: 4}, {Name: "reload", Document: "d", Attempts: 3},
+			{Name: "delayed", Program: "p", Attempts: 3, RetryDelay: api.Duration(time.Minute)},
 		}}, []string{"three"}},
 		{"request_attempts", facts{tasks: []api.Task{
 			request("post", "POST", 3), request("patch", "PATCH", 3), request("put", "PUT", 3), request("chosen", "POST", 2),

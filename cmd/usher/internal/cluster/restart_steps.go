@@ -18,10 +18,27 @@ const stepsLevel = 17
 
 // upgradeStep is a row of docs/reference/upgrade-notes.md, with the objects that it concerns in one cluster.
 type upgradeStep struct {
-	ID     string   `json:"id"`
-	Names  []string `json:"names"`
-	Change string   `json:"change"`
-	Next   string   `json:"next"`
+	ID      string   `json:"id"`
+	Objects []object `json:"objects"`
+	Change  string   `json:"change"`
+	Next    string   `json:"next"`
+}
+
+func (s upgradeStep) names() []string {
+	return collect(s.Objects, func(o object) (string, bool) { return o.String(), true })
+}
+
+// object is something that a step concerns. A token's name is its ID, so the detail tells people whose it is.
+type object struct {
+	Name   string `json:"name"`
+	Detail string `json:"detail,omitempty"`
+}
+
+func (o object) String() string {
+	if o.Detail == "" {
+		return o.Name
+	}
+	return o.Name + " (" + o.Detail + ")"
 }
 
 // upgradeSteps returns all steps that the API of the previous release can decide, with those for before the upgrade first. Each release
@@ -46,13 +63,13 @@ func upgradeSteps(f facts) []upgradeStep {
 		{"all_of", f.tasksWith(func(t api.Task) bool { return slices.ContainsFunc(t.Triggers, isAllOf) }),
 			"these tasks have all-of; if the schedules are staggered and the chain is a round behind, it stays so",
 			"if usher task show later names the wrong task under follows, set the order: see docs/reference/tasks.md#task-chains"},
-		{"grant_slash", namesOf(f.grants, func(g api.Grant) (string, bool) { return g.Name, grant.Place{Path: g.Path}.SlashedFolder() != "" }),
+		{"grant_slash", collect(f.grants, endsInSlash),
 			"the paths of these grants end in a slash; they keep their effect, but may raise grants_no_effect, and new ones are refused",
 			"replace a path such as /hr/ with /hr/* for the folder, or /hr for that one address, also in scripts and cluster files"},
-		{"app_writes", namesOf(f.warnings, hasSavedFiles),
+		{"app_writes", collect(f.warnings, hasSavedFiles),
 			"these apps have saved files; if those are beside their code, a deployment without the key data will be refused",
 			"add data: true to usher-app.yaml to keep the files, or data: false if they are disposable"},
-		{"app_tokens", namesOf(f.tokens.API, isForOneApp),
+		{"app_tokens", collect(f.tokens.API, isForOneApp),
 			"these API tokens are only for one app, and will be revoked when it is removed",
 			"add --keep-data to scripts that remove the app and deploy it again"},
 		{"token_groups", f.tokensWith(func(token, user []string) []string { return grant.Lost(token, grant.Lost(token, user)) }),
@@ -61,13 +78,13 @@ func upgradeSteps(f facts) []upgradeStep {
 		{"token_extra_groups", f.tokensWith(grant.Lost),
 			"these user tokens keep groups that their local user lacks",
 			"if that is not intended, create another token, and run usher user-token revoke ID"},
-		{"join_tokens", namesOf(f.users, f.joinTokensOf),
+		{"join_tokens", f.joinTokens(),
 			"these join tokens will end when their creator is removed or disabled",
 			"for provisioning, create them as root on a node"},
-		{"jwt_streams", namesOf(f.applications, f.takesJWTFromProxy),
+		{"jwt_streams", collect(f.applications, f.takesJWTFromProxy),
 			"the WebSockets of these applications will outlast a proxy's JWT, for sign_in.life",
 			"shorten that setting, or use usher user sign-out"},
-		{"engine_ca", namesOf(f.applications, f.hasEngineCA),
+		{"engine_ca", collect(f.applications, f.hasEngineCA),
 			"these applications have --engine-ca; if that is a server's own certificate, the server will be accepted whatever its name",
 			"if the name must be checked, give --engine-ca only the certificate of a CA"},
 	}
@@ -85,18 +102,22 @@ type facts struct {
 	settings     []api.Setting
 }
 
-// namesOf returns the names of the items that match.
-func namesOf[T any](items []T, match func(T) (name string, ok bool)) (names []string) {
+// collect returns what match makes of the items that it accepts.
+func collect[T, R any](items []T, match func(T) (R, bool)) (out []R) {
 	for _, item := range items {
-		if name, ok := match(item); ok {
-			names = append(names, name)
+		if r, ok := match(item); ok {
+			out = append(out, r)
 		}
 	}
-	return names
+	return out
 }
 
-func (f facts) tasksWith(match func(api.Task) bool) []string {
-	return namesOf(f.tasks, func(t api.Task) (string, bool) { return t.Name, match(t) })
+func (f facts) tasksWith(match func(api.Task) bool) []object {
+	return collect(f.tasks, func(t api.Task) (object, bool) { return object{Name: t.Name}, match(t) })
+}
+
+func endsInSlash(g api.Grant) (object, bool) {
+	return object{Name: g.Name}, grant.Place{Path: g.Path}.SlashedFolder() != ""
 }
 
 func repeatsRequest(t api.Task) bool {
@@ -124,35 +145,39 @@ func (f facts) mayMeetOtherTag(t api.Task) bool {
 }
 
 // hasSavedFiles goes by the warning. An app's trial would be more exact, but it can record a result, which a dry run must not.
-func hasSavedFiles(w api.Warning) (string, bool) {
-	return strings.TrimPrefix(w.Object.Name, api.AppKey("")), w.Code == api.WarnAppWrites
+func hasSavedFiles(w api.Warning) (object, bool) {
+	return object{Name: strings.TrimPrefix(w.Object.Name, api.AppKey(""))}, w.Code == api.WarnAppWrites
 }
 
-func isForOneApp(t api.Token) (string, bool) {
+func isForOneApp(t api.Token) (object, bool) {
 	scope := fsm.Token{Documents: t.Documents, Tags: t.Tags, Tasks: t.Tasks}
 	isOnlyFor := func(app string) bool { return !strings.ContainsAny(app, "*?") && scope.IsOnlyFor(app) }
 
 	// If the scope has only one app, its name is a part of every pattern, as in apps/NAME/* and apps:NAME.
 	parts := strings.FieldsFunc(cmp.Or(t.Documents...), func(r rune) bool { return r == '/' || r == ':' })
-	return t.ID + " (" + t.Name + ")", api.Lasts(t.State) && slices.ContainsFunc(parts, isOnlyFor)
+	return object{t.ID, t.Name}, api.Lasts(t.State) && slices.ContainsFunc(parts, isOnlyFor)
 }
 
 // tokensWith names the tokens of local users for which pick returns any groups, given those of the token and those of its user.
-func (f facts) tokensWith(pick func(token, user []string) []string) []string {
-	return namesOf(f.tokens.User, func(t api.UserToken) (string, bool) {
+func (f facts) tokensWith(pick func(token, user []string) []string) []object {
+	return collect(f.tokens.User, func(t api.UserToken) (object, bool) {
 		i := slices.IndexFunc(f.users, func(u api.User) bool { return strings.EqualFold(u.Name, t.User) })
 		if i < 0 || !api.Lasts(t.State) {
-			return "", false
+			return object{}, false
 		}
 
 		groups := pick(t.Groups, f.users[i].Groups)
-		return fmt.Sprintf("%s (%s in %s)", t.ID, t.User, strings.Join(groups, " and ")), len(groups) > 0
+		return object{t.ID, t.User + " in " + strings.Join(groups, " and ")}, len(groups) > 0
 	})
 }
 
-func (f facts) joinTokensOf(u api.User) (string, bool) {
-	ids := namesOf(grant.TokensOf(u.Name, f.tokens).Join, func(t api.JoinToken) (string, bool) { return t.ID, true })
-	return strings.Join(ids, " and ") + " (by " + u.Name + ")", len(ids) > 0
+func (f facts) joinTokens() (out []object) {
+	for _, u := range f.users {
+		for _, t := range grant.TokensOf(u.Name, f.tokens).Join {
+			out = append(out, object{t.ID, "by " + u.Name})
+		}
+	}
+	return out
 }
 
 // setting returns an application's own value of a setting, or else the cluster's.
@@ -160,17 +185,17 @@ func (f facts) setting[K ~string](a api.Application, key K) string {
 	if own, isSet := a.Settings[string(key)]; isSet {
 		return own
 	}
-	return cmp.Or(namesOf(f.settings, func(s api.Setting) (string, bool) { return s.Value, s.Key == string(key) })...)
+	return cmp.Or(collect(f.settings, func(s api.Setting) (string, bool) { return s.Value, s.Key == string(key) })...)
 }
 
-func (f facts) takesJWTFromProxy(a api.Application) (string, bool) {
+func (f facts) takesJWTFromProxy(a api.Application) (object, bool) {
 	usesHeader := f.setting(a, fsm.UserSource) == fsm.SourceJWT && f.setting(a, fsm.UserJWTCookie) == ""
 	isOtherHeader := !strings.EqualFold(f.setting(a, fsm.UserJWTHeader), "Authorization")
-	return a.Name, usesHeader && isOtherHeader && f.setting(a, fsm.DoorTrustedNetworks) != ""
+	return object{Name: a.Name}, usesHeader && isOtherHeader && f.setting(a, fsm.DoorTrustedNetworks) != ""
 }
 
-func (f facts) hasEngineCA(a api.Application) (string, bool) {
-	return a.Name, len(a.EngineURLs) > 0 && f.setting(a, fsm.EngineCertificateAuthorities) != ""
+func (f facts) hasEngineCA(a api.Application) (object, bool) {
+	return object{Name: a.Name}, len(a.EngineURLs) > 0 && f.setting(a, fsm.EngineCertificateAuthorities) != ""
 }
 
 // upgradeReport lists the steps that concern a cluster. It is what node restart --dry-run prints as JSON.
@@ -194,7 +219,7 @@ func checkUpgrade(c *command.Call, level uint32) *upgradeReport {
 	f.tokens.API, f.tokens.Join = r.read(c, "API tokens", c.API.Tokens), r.read(c, "join tokens", c.API.JoinTokens)
 	f.tokens.User = r.read(c, "user tokens", c.API.UserTokens)
 
-	r.Steps = slices.DeleteFunc(upgradeSteps(f), func(s upgradeStep) bool { return len(s.Names) == 0 })
+	r.Steps = slices.DeleteFunc(upgradeSteps(f), func(s upgradeStep) bool { return len(s.Objects) == 0 })
 	return r
 }
 
@@ -211,7 +236,7 @@ func (r *upgradeReport) read[T any](c *command.Call, what string, list command.L
 func (r *upgradeReport) print(o *output.Printer) {
 	o.Line("found %s for this cluster\n", output.Plural(len(r.Steps), "upgrade step"))
 	for _, s := range r.Steps {
-		o.Line("%s:\n  %s\n  next: %s\n", s.Change, strings.Join(s.Names, ", "), s.Next)
+		o.Line("%s:\n  %s\n  next: %s\n", s.Change, strings.Join(s.names(), ", "), s.Next)
 	}
 	o.Warnings(r.Unchecked)
 	o.Line("for scripts, cluster files and whatever else this list cannot cover, see docs/reference/upgrade-notes.md")

@@ -82,7 +82,7 @@ func accessStepCases() []stepCase {
 				{ID: "own", By: "user:own/ada", State: api.TokenValid}, {ID: "indirect", By: "token:adas", State: api.TokenValid},
 				{ID: "roots", By: "local:root", State: api.TokenValid}, {ID: "used", By: "user:own/ada", State: api.TokenUsedUp},
 			},
-		}}, []string{"own and indirect (by ada)"}},
+		}}, []string{"own (by ada)", "indirect (by ada)"}},
 	}
 }
 
@@ -117,7 +117,7 @@ func TestEachUpgradeStepNamesWhatItConcernsAndNoNearMiss(t *testing.T) {
 		i := slices.IndexFunc(steps, func(s upgradeStep) bool { return s.ID == tt.id })
 		if i < 0 {
 			t.Errorf("there is no step %s", tt.id)
-		} else if got := steps[i].Names; !slices.Equal(got, tt.want) {
+		} else if got := steps[i].names(); !slices.Equal(got, tt.want) {
 			t.Errorf("step %s names %q, want %q", tt.id, got, tt.want)
 		}
 	}
@@ -126,8 +126,8 @@ func TestEachUpgradeStepNamesWhatItConcernsAndNoNearMiss(t *testing.T) {
 		if !slices.ContainsFunc(cases, func(tt stepCase) bool { return tt.id == s.ID && len(tt.want) > 0 }) {
 			t.Errorf("step %s has no case that it names", s.ID)
 		}
-		if len(s.Names) > 0 {
-			t.Errorf("step %s names %q in an empty cluster, want nothing", s.ID, s.Names)
+		if len(s.names()) > 0 {
+			t.Errorf("step %s names %q in an empty cluster, want nothing", s.ID, s.names())
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // AudienceText says who can open something. It returns "" for nil.
-func (v *request) AudienceText(a *api.Audience) string {
+func (v *view) AudienceText(a *api.Audience) string {
 	if a == nil {
 		return ""
 	}
@@ -64,7 +64,7 @@ func (v *request) changesText(changes []api.AccessChange) (out []string) {
 	return out
 }
 
-func (v *request) knownApplications() (grant.Applications, error) {
+func (v *view) knownApplications() (grant.Applications, error) {
 	all, err := v.api.ApplicationAccess(v.ctx())
 	return grant.ApplicationsIn(all.Items), err
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // actionLabels returns the label of each action that the audit log records.
-func (v *request) actionLabels() map[string]string {
+func (v *view) actionLabels() map[string]string {
 	return map[string]string{
 		"application.put": v.T("Save application"), "application.remove": v.T("Delete application"),
 		"app.secret": v.T("Change secret of an app"),
@@ -48,7 +48,7 @@ func (v *request) actionLabels() map[string]string {
 }
 
 // Words turns a name from the API for which the console has no label, such as widens_access, into words.
-func (v *request) Words(name string) string {
+func (v *view) Words(name string) string {
 	all := strings.FieldsFunc(name, func(r rune) bool { return strings.ContainsRune(".-_", r) })
 	for i, word := range all {
 		if slices.Contains([]string{"hsts", "http2", "https", "jwt", "url"}, word) {

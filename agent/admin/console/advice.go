@@ -11,7 +11,7 @@ import (
 const onlineManual = "https://github.com/ushercluster/usher/blob/main/"
 
 // Advised is actionButtons for a problem or a check, whose actions may be nil.
-func (v *request) Advised(actions *[]api.Action) []button {
+func (v *view) Advised(actions *[]api.Action) []button {
 	if actions == nil {
 		return nil
 	}
@@ -19,7 +19,7 @@ func (v *request) Advised(actions *[]api.Action) []button {
 }
 
 // actionButtons returns buttons for the console's own forms that do the same as the actions' commands, and for their pages of the manual.
-func (v *request) actionButtons(actions []api.Action) []button {
+func (v *view) actionButtons(actions []api.Action) []button {
 	var all []button
 	for _, a := range actions {
 		b := v.formFor(a.Command, a.Name)
@@ -34,7 +34,7 @@ func (v *request) actionButtons(actions []api.Action) []button {
 }
 
 // formFor returns the button that replaces a command. It has no URL if the console has no such form.
-func (v *request) formFor(command, name string) button {
+func (v *view) formFor(command, name string) button {
 	form := func(label, needs string, path ...string) button {
 		return button{Name: label, Href: at(path...), Needs: needs}
 	}

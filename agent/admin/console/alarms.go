@@ -22,7 +22,7 @@ func isBad(w api.Warning) bool {
 	return w.Severity == api.SeverityCritical || w.Code == api.WarnTaskFailed || w.Code == api.WarnNodeFailed
 }
 
-func (v *request) alarm(w api.Warning) alarm {
+func (v *view) alarm(w api.Warning) alarm {
 	a := alarm{Warning: w, Line: sentence(w.Text), Step: sentence(w.Next), Bad: isBad(w)}
 	// Reword a failed task's warning, because the API's text shows the time in UTC. The cause takes the place of the advice, which
 	// the buttons make unnecessary.
@@ -83,7 +83,7 @@ func (v *request) alarm(w api.Warning) alarm {
 
 // alarmsPage lists the active, acknowledged and silenced alarms.
 type alarmsPage struct {
-	*request
+	*view
 	Open, Seen, Silent []alarm
 	Finder             *finder // pagination, based on the longest of the three lists
 }
@@ -93,7 +93,7 @@ func alarms(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &alarmsPage{request: v}
+	p := &alarmsPage{view: &v.view}
 	for _, w := range v.Alarms {
 		a := v.alarm(w)
 		if w.Code != api.WarnTest {
@@ -157,7 +157,7 @@ func acknowledge(v *request, form url.Values) (*pageModel, error) {
 }
 
 // SilentFor describes when a silence ends.
-func (v *request) SilentFor(s *api.Silence) string {
+func (v *view) SilentFor(s *api.Silence) string {
 	if s.Until.IsZero() {
 		return v.T("until resolved")
 	}

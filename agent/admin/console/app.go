@@ -88,7 +88,7 @@ func showApp(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	v.calls.gathered = true
-	p := &appPage{tablesPage: tablesPage{v, []table{v.appAccess(a), v.appNodes(a), v.appVersions(a), v.appDeployments(a)}}, ShowsLog: v.May("author") || v.May("operator")}
+	p := &appPage{tablesPage: tablesPage{&v.view, []table{v.appAccess(a), v.appNodes(a), v.appVersions(a), v.appDeployments(a)}}, ShowsLog: v.May("author") || v.May("operator")}
 	p.Tables = v.withRefreshes(p.Tables, a)
 	s := &pageModel{Title: a.Name, Lead: a.URL, Up: &link{v.T("Apps"), at("apps")}, Parts: []string{"app-log", "tables"}, Data: p}
 	all := []button{{Name: v.T("Open app"), Href: a.URL, Page: true, Off: !isWebAddress(a.URL)}}

@@ -22,7 +22,7 @@ type applicationPage struct {
 
 func application(v *request) (*pageModel, error) {
 	name := v.r.PathValue("application")
-	p := &applicationPage{tablesPage: tablesPage{request: v}, Application: api.Application{Name: name}}
+	p := &applicationPage{tablesPage: tablesPage{view: &v.view}, Application: api.Application{Name: name}}
 	status, err := v.api.ApplicationAccess(v.ctx())
 	if err == nil && name != fsm.DefaultApplication {
 		p.Application, err = v.api.Application(v.ctx(), name)
@@ -120,7 +120,7 @@ func (p *applicationPage) engineHealth(e api.Engine) badge {
 
 // certificates returns the certificates that name one of the application's hosts.
 func (p *applicationPage) certificates() (table, error) {
-	t, err := doorCertificates(p.request, func(c api.DoorCertificate) bool {
+	t, err := p.doorCertificates(func(c api.DoorCertificate) bool {
 		return slices.ContainsFunc(p.Application.Hosts, func(address string) bool {
 			host, _, _ := strings.Cut(address, "/")
 			_, domain, _ := strings.Cut(host, ".")
@@ -137,7 +137,7 @@ func (p *applicationPage) sessions() (table, error) {
 	all, err := p.api.Sessions(p.ctx(), api.SessionFilter{Application: name}, api.Sort("-seen"), api.Page(few, ""), api.Soon())
 	t := table{
 		Title: p.T("Sessions"), Of: p.T("User"), Head: []string{p.T("Document"), p.T("Node"), p.T("Last seen")},
-		None: p.T("No open sessions."), Gathered: gatheredOf(p.request, all),
+		None: p.T("No open sessions."), Gathered: p.gatheredOf(all),
 		Buttons: []button{{Name: p.T("All sessions"), Href: at("sessions") + "?application=" + name, Page: true}},
 	}
 	for _, s := range all.Items {

@@ -35,7 +35,7 @@ func applications(v *request) (*pageModel, error) {
 		}
 		t.Rows = append(t.Rows, v.applicationRow(a, st))
 	}
-	certificates, err := doorCertificates(v, nil)
+	certificates, err := v.doorCertificates(nil)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func (v *request) applicationRow(a api.ApplicationSpec, st api.ApplicationStatus
 	}}
 }
 
-func (v *request) applicationState(a api.ApplicationSpec, st api.ApplicationStatus) cell {
+func (v *view) applicationState(a api.ApplicationSpec, st api.ApplicationStatus) cell {
 	switch {
 	case a.Maintenance != "":
 		return cell{Badge: badge{"warn", "pause", v.T("maintenance")}, More: firstLine(a.Maintenance)}

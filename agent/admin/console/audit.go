@@ -15,7 +15,7 @@ import (
 
 // auditPage shows the audit log.
 type auditPage struct {
-	*request
+	*view
 	Filter api.AuditFilter
 	Rows   []api.Audit
 	More   string // URL of the page with older rows
@@ -24,7 +24,7 @@ type auditPage struct {
 func audit(v *request) (*pageModel, error) {
 	since, problem := v.since()
 	p := &auditPage{
-		request: v, Filter: api.AuditFilter{
+		view: &v.view, Filter: api.AuditFilter{
 			Action: v.Query("action"), Variants: true, Actor: v.actorOf(v.Query("actor")), Search: v.Query("target"), Since: since,
 		},
 	}
@@ -73,7 +73,7 @@ func (v *request) actorOf(shown string) string {
 }
 
 // Actor is like Who for an audit entry, which names its token even to callers who may not view tokens.
-func (v *request) Actor(a api.Audit) string {
+func (v *view) Actor(a api.Audit) string {
 	if a.ActorName != "" {
 		return v.word("token") + " " + a.ActorName
 	}
@@ -90,7 +90,7 @@ type auditText struct {
 var byteCount = regexp.MustCompile(`\b\d{4,18} bytes`)
 
 // Change formats an audit entry. most limits the number of changed fields that are listed.
-func (v *request) Change(a api.Audit, most int) auditText {
+func (v *view) Change(a api.Audit, most int) auditText {
 	out := auditText{Action: cmp.Or(v.actionLabels()[a.Action], v.Words(a.Action)), Name: cmp.Or(a.Name, a.Target), Detail: a.Detail}
 	if isSize(a.Target) {
 		out.Detail = exactSize(a.Detail)
@@ -167,7 +167,7 @@ func compareAudits(v *request, _ url.Values) (*pageModel, error) {
 
 // Who formats an actor that the API identifies as token:ID, user:PROVIDER/NAME or local:USER. It shows a token's name instead of
 // its ID if the token still exists and the caller may view tokens.
-func (v *request) Who(actor string) string {
+func (v *view) Who(actor string) string {
 	if actor == "none" { // the actor of a new cluster's initial state
 		return v.T("the cluster")
 	}
@@ -181,7 +181,7 @@ func (v *request) Who(actor string) string {
 	return v.word(kind) + " " + name
 }
 
-func (v *request) tokenName(id string) string {
+func (v *view) tokenName(id string) string {
 	if name := v.tokens[id]; name != "" {
 		return name
 	}
@@ -199,7 +199,7 @@ func (v *request) tokenName(id string) string {
 // accessesPage is the sign-in log: sign-ins, opened documents and denials. Live updates stop once all nodes have responded, because
 // each refresh makes every node read its log files.
 type accessesPage struct {
-	*request
+	*view
 	Filter   api.AccessFilter
 	Rows     []api.Access
 	Gathered gathered
@@ -209,7 +209,7 @@ type accessesPage struct {
 func accesses(v *request) (*pageModel, error) {
 	since, problem := v.since()
 	p := &accessesPage{
-		request: v, Filter: api.AccessFilter{
+		view: &v.view, Filter: api.AccessFilter{
 			Kind: v.Query("kind"), User: v.Query("user"), Document: v.Query("document"), Since: since,
 		},
 	}
@@ -217,7 +217,7 @@ func accesses(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.Rows, p.Gathered = l.Items, gatheredOf(v, l)
+	p.Rows, p.Gathered = l.Items, v.gatheredOf(l)
 	// Say that the list is being refreshed. This text disappears when the refresh ends, and that change makes open pages update.
 	if l.Renewing {
 		p.Gathered.Summary += " " + v.T("Collecting data from the nodes.")

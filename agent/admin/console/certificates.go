@@ -9,7 +9,7 @@ import (
 )
 
 // doorCertificates returns the table of the certificates that the doors share. If wanted is not nil, it selects the rows.
-func doorCertificates(v *request, wanted func(api.DoorCertificate) bool) (table, error) {
+func (v *view) doorCertificates(wanted func(api.DoorCertificate) bool) (table, error) {
 	all, err := api.All(v.ctx(), v.api.Certificates)
 	t := table{
 		Title: v.T("Certificates"), Of: v.T("Certificate"),

@@ -67,7 +67,7 @@ func isFailure(state string) bool { return state == "failed" || state == "lost" 
 
 // Durations draws the durations of recent runs over a band that marks the usual duration. altText describes the chart for screen
 // readers.
-func (v *request) Durations(altText string, all []api.PastRun, usual time.Duration) template.HTML {
+func (v *view) Durations(altText string, all []api.PastRun, usual time.Duration) template.HTML {
 	const height = 72
 	longest := usual
 	for _, r := range all {

@@ -12,12 +12,12 @@ import (
 
 // checkAccessPage is the "Check access" page, which tests whether a user may open a document or path.
 type checkAccessPage struct {
-	*request
+	*view
 	Application field
 }
 
 func checkAccess(v *request) (*pageModel, error) {
-	p := &checkAccessPage{request: v}
+	p := &checkAccessPage{view: &v.view}
 	s := &pageModel{
 		Title: v.T("Check access"), Lead: v.T("Enter a user, groups and a document to see which grant applies."),
 		Up: &link{v.T("Users"), at("people")}, Parts: []string{"may"}, Data: p,

@@ -135,7 +135,7 @@ func newToken(v *request, form url.Values) (*pageModel, error) {
 
 // secretPage displays a secret, such as a new token, that is shown only once.
 type secretPage struct {
-	*request
+	*view
 	Text, Back string
 	Codes      []string
 }
@@ -143,7 +143,7 @@ type secretPage struct {
 func (v *request) secret(title, text, back string, codes ...string) *pageModel {
 	// Disable compression, because the size of a compressed page can leak the secrets in it (BREACH).
 	v.r.Header.Del("Accept-Encoding")
-	return &pageModel{Title: title, Parts: []string{"secret"}, Data: &secretPage{v, text, back, codes}}
+	return &pageModel{Title: title, Parts: []string{"secret"}, Data: &secretPage{&v.view, text, back, codes}}
 }
 
 func rotateDialog(v *request) (*dialog, error) {

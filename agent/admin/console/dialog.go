@@ -260,11 +260,11 @@ func (v *request) dialogModel(q *dialog) *pageModel {
 		}
 		q.Key = hex.EncodeToString(b)
 	}
-	return &pageModel{Title: q.Title, Bare: true, Parts: []string{"question"}, Data: &dialogPage{v, q}}
+	return &pageModel{Title: q.Title, Bare: true, Parts: []string{"question"}, Data: &dialogPage{&v.view, q}}
 }
 
 type dialogPage struct {
-	*request
+	*view
 	*dialog
 }
 

@@ -10,7 +10,7 @@ import (
 
 // documentsPage lists the documents, the engines that have them loaded, and their reload tasks.
 type documentsPage struct {
-	*request
+	*view
 	Finder    *finder
 	Documents []api.Document
 }
@@ -27,13 +27,13 @@ func documents(v *request) (*pageModel, error) {
 	f.state("idle", v.T("Not loaded"), false)
 	return &pageModel{
 		Title: v.T("Documents"), Lead: v.T("Documents that are loaded on engines or reloaded by tasks."),
-		Parts: []string{"finder", "documents"}, Data: &documentsPage{v, f, list},
+		Parts: []string{"finder", "documents"}, Data: &documentsPage{&v.view, f, list},
 	}, nil
 }
 
 // documentPage shows one document's engines, reloads and open sessions.
 type documentPage struct {
-	*request
+	*view
 	Document api.Document
 	Tasks    []api.Task      // at most documentTasks
 	Engines  []peer.EngineID // at most pageSize
@@ -48,7 +48,7 @@ func document(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	v.cacheNames(d.Nodes...)
-	p := &documentPage{request: v, Document: d, Engines: d.Engines[:min(len(d.Engines), pageSize)]}
+	p := &documentPage{view: &v.view, Document: d, Engines: d.Engines[:min(len(d.Engines), pageSize)]}
 	for _, name := range d.Tasks[:min(len(d.Tasks), documentTasks)] {
 		if t, err := v.api.Task(v.ctx(), name); err == nil { // an error means that the task was just deleted
 			p.Tasks = append(p.Tasks, t)
@@ -74,7 +74,7 @@ func document(v *request) (*pageModel, error) {
 }
 
 // Running describes an app's version, processes and error. It returns "" for other documents.
-func (v *request) Running(d api.Document) string {
+func (v *view) Running(d api.Document) string {
 	var parts []string
 	if len(d.Versions) > 0 {
 		parts = append(parts, v.T("Version")+" "+strings.Join(d.Versions, ", "))
@@ -90,7 +90,7 @@ func (v *request) Running(d api.Document) string {
 
 // reloadButtons returns a Reload button if exactly one task reloads the document. If several do, the user picks one on the document's
 // page.
-func (v *request) reloadButtons(tasks []string, style string) []button {
+func (v *view) reloadButtons(tasks []string, style string) []button {
 	if len(tasks) != 1 {
 		return nil
 	}
@@ -98,11 +98,11 @@ func (v *request) reloadButtons(tasks []string, style string) []button {
 }
 
 // Reload returns the Reload button for a table row.
-func (v *request) Reload(tasks []string) []button { return v.reloadButtons(tasks, "quiet") }
+func (v *view) Reload(tasks []string) []button { return v.reloadButtons(tasks, "quiet") }
 
 // portalPage lists the catalog entries, which control how documents appear in the portal.
 type portalPage struct {
-	*request
+	*view
 	Finder *finder
 	Tables []table
 }
@@ -150,7 +150,7 @@ func portal(v *request) (*pageModel, error) {
 			),
 		})
 	}
-	s.Data = &portalPage{v, f, []table{t}}
+	s.Data = &portalPage{&v.view, f, []table{t}}
 	return s, nil
 }
 

@@ -51,7 +51,7 @@ func (v *request) grants() ([]table, error) {
 	return []table{t}, nil
 }
 
-func (v *request) grantButtons(g api.Grant, style string) []button {
+func (v *view) grantButtons(g api.Grant, style string) []button {
 	return v.buttons(
 		button{Name: v.T("Edit"), Href: at("grants", g.Name, "edit"), Needs: "admin", Class: style},
 		button{Name: v.T("Remove"), Href: at("grants", g.Name, "remove"), Needs: "admin", Class: style},
@@ -60,7 +60,7 @@ func (v *request) grantButtons(g api.Grant, style string) []button {
 
 // grantPage shows one grant, with warnings about ways in which it may not work as expected.
 type grantPage struct {
-	*request
+	*view
 	Notes []string
 }
 
@@ -84,7 +84,7 @@ func showGrant(v *request) (*pageModel, error) {
 	return &pageModel{
 		Title: v.T("%s: granted to %s", cmp.Or(g.Document, g.Path), v.grantees(g.To)), Lead: strings.Join(lead, " "),
 		Up: &link{v.T("Users"), at("people")}, Buttons: v.grantButtons(g, ""),
-		Parts: []string{"grant"}, Data: &grantPage{v, g.Warnings},
+		Parts: []string{"grant"}, Data: &grantPage{&v.view, g.Warnings},
 	}, nil
 }
 
@@ -218,4 +218,4 @@ func removeGrant(v *request, form url.Values) (*pageModel, error) {
 }
 
 // grantees formats the entries of a grant, which has none after its last user was removed.
-func (v *request) grantees(to []string) string { return cmp.Or(strings.Join(to, ", "), v.T("no one")) }
+func (v *view) grantees(to []string) string { return cmp.Or(strings.Join(to, ", "), v.T("no one")) }

@@ -12,7 +12,7 @@ import (
 
 // homePage is the dashboard. It shows whether the cluster is serving users and what needs attention.
 type homePage struct {
-	*request
+	*view
 	Todo  []alarm
 	Day   *day // nil if there are no statistics
 	Nodes []api.Node
@@ -49,7 +49,7 @@ func home(v *request) (*pageModel, error) {
 	case v.NoQuorum():
 		return noQuorumHome(v)
 	}
-	p := &homePage{request: v}
+	p := &homePage{view: &v.view}
 	for _, w := range v.Alarms[:min(len(v.Alarms), homeAlarms)] {
 		p.Todo = append(p.Todo, v.alarm(w))
 	}
@@ -250,7 +250,7 @@ func (p *homePage) loadLicense() error {
 
 // quorumPage replaces the home page while the cluster has no quorum. It shows what still works and what is suspended.
 type quorumPage struct {
-	*request
+	*view
 	Servers []api.Node // the voters, unreachable ones first
 	Must    int
 }
@@ -260,7 +260,7 @@ func noQuorumHome(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &quorumPage{request: v, Must: v.Cluster.Servers.Voters/2 + 1}
+	p := &quorumPage{view: &v.view, Must: v.Cluster.Servers.Voters/2 + 1}
 	for _, n := range all.Items {
 		if n.Voter {
 			p.Servers = append(p.Servers, n)

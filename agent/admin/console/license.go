@@ -15,7 +15,7 @@ import (
 
 // licensePage shows the license's validity and the use of its seats.
 type licensePage struct {
-	*request
+	*view
 	License api.License
 	Seats   []api.Seat
 	More    string // URL of the next page of seats
@@ -36,7 +36,7 @@ func license(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &licensePage{request: v, License: l, Seats: seats.Items, History: history.Items}
+	p := &licensePage{view: &v.view, License: l, Seats: seats.Items, History: history.Items}
 	if seats.Next != "" {
 		p.More = v.With("after", seats.Next)
 	}
@@ -107,7 +107,7 @@ func (v *request) standing(l api.License) string {
 }
 
 // SeatKind returns the display name of a seat type.
-func (v *request) SeatKind(kind string) string {
+func (v *view) SeatKind(kind string) string {
 	switch kind {
 	case "named":
 		return v.T("Named")
@@ -122,7 +122,7 @@ func (v *request) SeatKind(kind string) string {
 }
 
 // SeatMeter draws the usage bar for a seat type.
-func (v *request) SeatMeter(s api.SeatUse) template.HTML {
+func (v *view) SeatMeter(s api.SeatUse) template.HTML {
 	if s.Owned == 0 {
 		return ""
 	}

@@ -15,7 +15,7 @@ import (
 
 // nodePage shows one node's engines, sessions and properties.
 type nodePage struct {
-	*request
+	*view
 	Node     api.Node
 	Engines  []api.Engine // includes details from the node's agent, if it responds
 	Sessions []api.Session
@@ -29,7 +29,7 @@ func node(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &nodePage{request: v, Node: n}
+	p := &nodePage{view: &v.view, Node: n}
 	if n.State != peer.StateActive && n.Status == peer.StatusAlive {
 		counted, err := v.api.Node(v.ctx(), string(n.ID), api.Counted())
 		if err == nil {
@@ -253,7 +253,7 @@ func removeNode(v *request, form url.Values) (*pageModel, error) {
 }
 
 // EngineBadge returns an engine's status badge. Health problems take precedence over the administrative state.
-func (v *request) EngineBadge(e api.Engine) badge {
+func (v *view) EngineBadge(e api.Engine) badge {
 	switch {
 	case e.Health == "":
 		return badge{"", "wait", e.Name}
@@ -268,7 +268,7 @@ func (v *request) EngineBadge(e api.Engine) badge {
 }
 
 // UsageText is an engine's load with the signal that determined it, or "" if it is unknown.
-func (v *request) UsageText(u api.Usage) string {
+func (v *view) UsageText(u api.Usage) string {
 	signal := string(u.Signal)
 	switch u.Signal {
 	case "":
@@ -403,7 +403,7 @@ func weighEngine(v *request, form url.Values) (*pageModel, error) {
 
 // logPage shows the end of a node's log. It does not update live, because each read creates an audit entry.
 type logPage struct {
-	*request
+	*view
 	Log  api.NodeLog
 	Cut  bool   // whether the node has more matching lines
 	More string // URL that shows more lines
@@ -420,7 +420,7 @@ func nodeLog(v *request) (*pageModel, error) {
 		return nil, err
 	}
 	slices.Reverse(l.Lines)
-	p := &logPage{request: v, Log: l}
+	p := &logPage{view: &v.view, Log: l}
 	if len(l.Lines) > v.rowsWanted() {
 		p.Log.Lines, p.Cut, p.More = l.Lines[:v.rowsWanted()], true, v.moreRows()
 	}

@@ -12,7 +12,7 @@ import (
 
 // nodesPage lists the nodes with their status and load.
 type nodesPage struct {
-	*request
+	*view
 	Finder *finder
 	Nodes  []api.Node
 }
@@ -28,7 +28,7 @@ func nodes(v *request) (*pageModel, error) {
 	f.state("away", v.T("Down"), true)
 	s := &pageModel{
 		Title: v.T("Nodes"), Buttons: v.buttons(button{Name: v.T("Add node"), Href: at("new-join-token"), Needs: "admin", Class: "main"}),
-		Parts: []string{"finder", "nodes"}, Data: &nodesPage{v, f, list},
+		Parts: []string{"finder", "nodes"}, Data: &nodesPage{&v.view, f, list},
 	}
 	if !v.Scoped() {
 		c := v.Cluster.Counts
@@ -42,7 +42,7 @@ func nodes(v *request) (*pageModel, error) {
 }
 
 // NodeBadge returns a node's status badge. Reachability problems take precedence over the administrative state.
-func (v *request) NodeBadge(n api.Node) badge {
+func (v *view) NodeBadge(n api.Node) badge {
 	switch {
 	case n.Status != peer.StatusAlive:
 		return v.Reach(n)
@@ -55,7 +55,7 @@ func (v *request) NodeBadge(n api.Node) badge {
 }
 
 // DayOf draws a sparkline of a node's sessions over the last 24 hours. It is empty unless the node is up and active.
-func (v *request) DayOf(n api.Node) template.HTML {
+func (v *view) DayOf(n api.Node) template.HTML {
 	if n.Status != peer.StatusAlive || n.State != peer.StateActive {
 		return ""
 	}
@@ -63,7 +63,7 @@ func (v *request) DayOf(n api.Node) template.HTML {
 }
 
 // Reach returns the badge that shows whether a node is reachable.
-func (v *request) Reach(n api.Node) badge {
+func (v *view) Reach(n api.Node) badge {
 	switch n.Status {
 	case peer.StatusAlive:
 		return badge{"on", "on", v.T("up")}
@@ -74,10 +74,10 @@ func (v *request) Reach(n api.Node) badge {
 }
 
 // Reports is false for a node that is down, whose load is therefore unknown.
-func (v *request) Reports(n api.Node) bool { return n.Status.Running() }
+func (v *view) Reports(n api.Node) bool { return n.Status.Running() }
 
 // Memory returns the node's memory usage in thousandths.
-func (v *request) Memory(n api.Node) int {
+func (v *view) Memory(n api.Node) int {
 	total := n.Load.MemTotalBytes
 	if total == 0 {
 		return 0
@@ -101,7 +101,7 @@ func (p *nodesPage) Note(n api.Node) string {
 }
 
 // NodeButtons returns the buttons for a node's row in a list.
-func (v *request) NodeButtons(n api.Node) []button {
+func (v *view) NodeButtons(n api.Node) []button {
 	if n.State == peer.StateActive {
 		if len(n.Engines)+len(n.Forwards) == 0 {
 			return nil
@@ -112,7 +112,7 @@ func (v *request) NodeButtons(n api.Node) []button {
 }
 
 // Some joins the first three names and summarizes the rest as "and N more".
-func (v *request) Some(all []string) string {
+func (v *view) Some(all []string) string {
 	const few = 3
 	if len(all) > few {
 		return v.T("%s and %d more", strings.Join(all[:few], ", "), len(all)-few)

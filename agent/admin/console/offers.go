@@ -19,7 +19,7 @@ const (
 )
 
 // Offered returns the sorted names of an offer. It ignores errors, because a form works without suggestions.
-func (v *request) Offered(o offer) []string {
+func (v *view) Offered(o offer) []string {
 	var out []string
 	page := api.Page(api.MaxPage, "")
 	switch o {

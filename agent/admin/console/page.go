@@ -50,7 +50,7 @@ type button struct {
 }
 
 // buttons returns the buttons that the caller's role allows. Without a quorum, it disables those that make changes.
-func (v *request) buttons(all ...button) []button {
+func (v *view) buttons(all ...button) []button {
 	var out []button
 	for _, a := range all {
 		if v.May(a.Needs) {
@@ -91,7 +91,7 @@ func parseTemplates() *template.Template {
 
 // frame is the data for the layout templates.
 type frame struct {
-	*request
+	*view
 	*pageModel
 	Names    string // space-separated names of all parts, in order
 	Rendered []part
@@ -124,7 +124,7 @@ var frameParts = []string{"state", "menu", "head"}
 // render executes the templates of all parts of a page.
 func (v *request) render(s *pageModel) (*frame, error) {
 	names := slices.Concat(frameParts, s.Parts)
-	f := &frame{request: v, pageModel: s, Names: strings.Join(names, " ")}
+	f := &frame{view: &v.view, pageModel: s, Names: strings.Join(names, " ")}
 	for i, name := range names {
 		data := s.Data
 		if i < len(frameParts) {
@@ -168,7 +168,7 @@ func (v *request) write(w http.ResponseWriter, status int, name string, data any
 
 // tablesPage is a page that consists only of tables, as most pages do.
 type tablesPage struct {
-	*request
+	*view
 	Tables []table
 }
 
@@ -210,16 +210,16 @@ func text(all ...string) []cell {
 
 // found is the data for the templates that render a list's controls.
 type found struct {
-	*request
+	*view
 	Finder *finder
 }
 
 // Around returns the data that the templates in list.html need for t.
-func (p *tablesPage) Around(t table) found { return found{p.request, t.Finder} }
+func (p *tablesPage) Around(t table) found { return found{p.view, t.Finder} }
 
 // tables sets the content of s to the given tables and returns s.
 func (v *request) tables(s *pageModel, all ...table) *pageModel {
-	s.Parts, s.Data = []string{"tables"}, &tablesPage{v, all}
+	s.Parts, s.Data = []string{"tables"}, &tablesPage{&v.view, all}
 	return s
 }
 
@@ -238,7 +238,7 @@ type menuGroup struct {
 }
 
 // Menu returns the menu items that the caller may see, in groups.
-func (v *request) Menu() []menuGroup {
+func (v *view) Menu() []menuGroup {
 	badges := v.badges()
 	here, _, _ := strings.Cut(strings.TrimPrefix(v.r.URL.Path, root), "/")
 	type place struct{ name, page, needs string }
@@ -269,7 +269,7 @@ func (v *request) Menu() []menuGroup {
 }
 
 // badges returns the menu badges of the pages that need attention, keyed by page.
-func (v *request) badges() map[string]badge {
+func (v *view) badges() map[string]badge {
 	var failed, away int
 	license := false
 	for _, w := range v.Alarms {

@@ -33,7 +33,7 @@ func receivers(v *request) (*pageModel, error) {
 	}
 	return &pageModel{
 		Title: v.T("Receivers"), Up: &link{v.T("Warnings"), at("alarms")},
-		Parts: []string{"tables"}, Data: &tablesPage{request: v, Tables: []table{t}},
+		Parts: []string{"tables"}, Data: &tablesPage{view: &v.view, Tables: []table{t}},
 		Buttons: v.buttons(button{Name: v.T("Send test warning"), Href: at("test-alarms"), Needs: "operator"}),
 	}, nil
 }

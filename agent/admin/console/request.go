@@ -18,9 +18,12 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// request holds the state of one browser request: the caller, and the data that every page shows. Templates call its methods. It is
-// not safe for concurrent use.
-type request struct {
+// request is one browser request. Its methods are the handlers of pages and actions. It is not safe for concurrent use.
+type request struct{ view }
+
+// view holds a request's caller, and the data that every page shows. Templates call its methods. Pages embed it instead of the request,
+// because the compiler copies every embedded method for each type of page.
+type view struct {
 	locale.Locale
 	console *console
 	r       *http.Request
@@ -79,16 +82,16 @@ func (v *request) loadStatus() error {
 	return nil
 }
 
-func (v *request) ctx() context.Context { return api.WithConsent(v.r.Context(), v.consent) }
+func (v *view) ctx() context.Context { return api.WithConsent(v.r.Context(), v.consent) }
 
 // Scoped reports whether the caller has a scoped token and can therefore see only part of the cluster.
-func (v *request) Scoped() bool { return len(v.Me.Documents)+len(v.Me.Tags)+len(v.Me.Tasks) > 0 }
+func (v *view) Scoped() bool { return len(v.Me.Documents)+len(v.Me.Tags)+len(v.Me.Tasks) > 0 }
 
 // NoQuorum reports whether the cluster is known to have no quorum, which makes it read-only.
-func (v *request) NoQuorum() bool { return !v.Scoped() && !v.Cluster.Quorum }
+func (v *view) NoQuorum() bool { return !v.Scoped() && !v.Cluster.Quorum }
 
 // May reports whether the caller has the permissions of role. An empty role requires no permissions.
-func (v *request) May(role string) bool {
+func (v *view) May(role string) bool {
 	switch has := v.Me.Role; {
 	case role == "" || role == has || has == "admin":
 		return true
@@ -101,10 +104,10 @@ func (v *request) May(role string) bool {
 }
 
 // Query returns a query parameter of the page's URL.
-func (v *request) Query(name string) string { return v.r.URL.Query().Get(name) }
+func (v *view) Query(name string) string { return v.r.URL.Query().Get(name) }
 
 // With returns the page's URL with one query parameter replaced. An empty value removes the parameter.
-func (v *request) With(name, value string) string {
+func (v *view) With(name, value string) string {
 	q := v.r.URL.Query()
 	q.Del("done")
 	q.Set(name, value)
@@ -140,27 +143,27 @@ func (v *request) fail(w http.ResponseWriter, err error) {
 	case api.CodeNoQuorum:
 		title = v.T("The cluster has no quorum")
 	}
-	s := &pageModel{Code: p.Status, Title: title, Lead: sentence(p.Detail), Parts: []string{"problem"}, Data: &problemPage{v, p}}
+	s := &pageModel{Code: p.Status, Title: title, Lead: sentence(p.Detail), Parts: []string{"problem"}, Data: &problemPage{&v.view, p}}
 	if v.Me.ID == "" {
-		v.write(w, p.Status, "bare", &frame{request: v, pageModel: s})
+		v.write(w, p.Status, "bare", &frame{view: &v.view, pageModel: s})
 		return
 	}
 	v.show(w, s)
 }
 
 type problemPage struct {
-	*request
+	*view
 	Problem *api.Problem
 }
 
 // Sentence makes the sentence function available to templates.
-func (v *request) Sentence(text string) string { return sentence(text) }
+func (v *view) Sentence(text string) string { return sentence(text) }
 
 // AsOf returns the time at which a quorum last confirmed the displayed state.
-func (v *request) AsOf() time.Time { return v.Now.Add(-v.Cluster.Age.D()) }
+func (v *view) AsOf() time.Time { return v.Now.Add(-v.Cluster.Age.D()) }
 
 // Theme returns the theme selected in this browser, or "" for the system's theme.
-func (v *request) Theme() string {
+func (v *view) Theme() string {
 	if k, err := v.r.Cookie("usher_theme"); err == nil && (k.Value == "light" || k.Value == "dark") {
 		return k.Value
 	}
@@ -168,8 +171,8 @@ func (v *request) Theme() string {
 }
 
 // Style and Script return the URLs of the style sheet and the script.
-func (v *request) Style() string  { return v.console.style }
-func (v *request) Script() string { return v.console.script }
+func (v *view) Style() string  { return v.console.style }
+func (v *view) Script() string { return v.console.script }
 
 // sentence turns an API message into a sentence by capitalizing it and adding a period. It leaves commands unchanged and does not
 // capitalize setting names.
@@ -308,7 +311,7 @@ func (a *responseRecorder) Write(b []byte) (int, error) { return a.body.Write(b)
 
 // word translates an enumeration value from the API: the state of a run, an engine or an audit log copy, a seat type, or an actor
 // type.
-func (v *request) word(word string) string {
+func (v *view) word(word string) string {
 	switch word {
 	case "succeeded":
 		return v.T("succeeded")

@@ -101,7 +101,7 @@ func (v *request) savedSnapshots() (table, error) {
 		}
 		t.Rows = append(t.Rows, row{Name: v.When(s.At), Cells: []cell{{Text: s.Node.Name}, {Text: v.Size(s.Size)}, file}})
 	}
-	t.Gathered = gatheredOf(v, all)
+	t.Gathered = v.gatheredOf(all)
 	// Forget the cached list, because the updates of a page with one slow down as the cluster grows. Only a few nodes contribute to
 	// this list.
 	v.calls.kept = cachedList{}

@@ -172,14 +172,14 @@ func deleteRule(v *request, _ url.Values) (*pageModel, error) {
 
 // routePage shows where a new session would be placed, and why.
 type routePage struct {
-	*request
+	*view
 	Host  string
 	Route api.Route
 	All   int // total number of engines; Route may list only the first ones
 }
 
 func route(v *request) (*pageModel, error) {
-	p := &routePage{request: v, Host: v.Query("host")}
+	p := &routePage{view: &v.view, Host: v.Query("host")}
 	opts := []api.Option{api.Page(pageSize, "")}
 	if p.Host != "" {
 		opts = append(opts, api.AtHost(p.Host))

@@ -25,7 +25,7 @@ type finder struct {
 	Searchable  bool           // whether the list is searchable
 	counts      map[string]int // number of rows in each state
 	sort        string
-	v           *request
+	v           *view
 }
 
 // chip is a link that filters a list by state.
@@ -43,7 +43,7 @@ func find[T any](
 	v *request, list func(context.Context, ...api.Option) (api.List[T], error), sort, hint string, also ...api.Option,
 ) ([]T, *finder, error) {
 	rows := v.rowsWanted()
-	f := &finder{Hint: hint, sort: cmp.Or(v.Query("sort"), sort), v: v}
+	f := &finder{Hint: hint, sort: cmp.Or(v.Query("sort"), sort), v: &v.view}
 	also = slices.Clip(append(slices.Clone(also), api.Page(rows, ""), api.Search(v.Query("search"))))
 	l, err := list(v.ctx(), append(also, api.Sort(f.sort), api.InState(v.Query("state")))...)
 	// A bookmark may have a filter or sort order that is no longer valid, such as a removed node. Show the default list instead of
@@ -67,7 +67,7 @@ func find[T any](
 }
 
 // rowsWanted returns the number of rows requested in the page's URL.
-func (v *request) rowsWanted() int {
+func (v *view) rowsWanted() int {
 	rows, err := strconv.Atoi(v.Query("rows"))
 	if err != nil || rows < 1 || rows > api.MaxPage {
 		return pageSize
@@ -76,7 +76,7 @@ func (v *request) rowsWanted() int {
 }
 
 // moreRows returns the URL that shows more rows, or "" if the page already shows the maximum.
-func (v *request) moreRows() string {
+func (v *view) moreRows() string {
 	if rows := v.rowsWanted(); rows < api.MaxPage {
 		return v.With("rows", strconv.Itoa(min(rows+pageSize, api.MaxPage)))
 	}
@@ -96,7 +96,7 @@ func (v *request) narrow(t table) table {
 
 // first returns the pagination controls for a list with the given total number of rows. They say how many rows are shown, and link to
 // more if there are any.
-func (v *request) first(rows int) *finder {
+func (v *view) first(rows int) *finder {
 	f := &finder{Shown: min(rows, v.rowsWanted()), Rows: rows, v: v}
 	if f.Shown < rows {
 		f.More = v.moreRows()
@@ -206,7 +206,7 @@ type gathered struct {
 	Summary string // message that collection is in progress, or when it happened; empty for fresh data
 }
 
-func gatheredOf[T any](v *request, l api.List[T]) gathered {
+func (v *view) gatheredOf[T any](l api.List[T]) gathered {
 	if l.Gathering {
 		return gathered{Pending: true, Summary: v.T("Collecting data from the nodes.")}
 	}

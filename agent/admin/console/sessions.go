@@ -11,7 +11,7 @@ import (
 
 // sessionsPage lists the sessions and explains their placement.
 type sessionsPage struct {
-	*request
+	*view
 	Finder   *finder
 	Sessions []api.Session
 	Open     *api.Session // details of the expanded row, if any
@@ -22,7 +22,7 @@ type sessionsPage struct {
 const nodeChips = 12
 
 func sessions(v *request) (*pageModel, error) {
-	p := &sessionsPage{request: v}
+	p := &sessionsPage{view: &v.view}
 	filter, open := api.SessionFilter{User: v.Query("user"), Document: v.Query("document")}, v.Cluster.Counts.Sessions
 	filter.Application = v.Query("application")
 	isWhole := filter == (api.SessionFilter{}) && v.Query("search") == "" // Otherwise the totals count only the matches.
@@ -30,7 +30,7 @@ func sessions(v *request) (*pageModel, error) {
 	var err error
 	p.Sessions, p.Finder, err = find(v, func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
 		l, err := v.api.Sessions(ctx, filter, append(opts, api.Soon())...)
-		if p.Gathered = gatheredOf(v, l); isWhole && isCounted(l) {
+		if p.Gathered = v.gatheredOf(l); isWhole && isCounted(l) {
 			open = l.Totals.All
 		}
 		return l, err
@@ -72,7 +72,7 @@ func names(all []api.Ref) []string {
 }
 
 // UserOf returns the display name of a session's user.
-func (v *request) UserOf(s api.Session) string {
+func (v *view) UserOf(s api.Session) string {
 	if s.User == "" {
 		return v.T("anonymous")
 	}
@@ -119,7 +119,7 @@ func (p *sessionsPage) StateText(code string) string {
 }
 
 // SessionButtons returns the buttons for a session's row in a list.
-func (v *request) SessionButtons(s api.Session) []button {
+func (v *view) SessionButtons(s api.Session) []button {
 	return v.buttons(button{Name: v.T("End"), Href: at("sessions", s.ID, "end"), Needs: "operator", Class: "quiet"})
 }
 
@@ -210,7 +210,7 @@ func endSession(v *request, _ url.Values) (*pageModel, error) {
 }
 
 // EngineName formats an engine ID as NODE/ENGINE, using the node's name.
-func (v *request) EngineName(id peer.EngineID) string {
+func (v *view) EngineName(id peer.EngineID) string {
 	name, known := v.nodes[id.Node()]
 	if !known {
 		if n, err := v.api.Node(v.ctx(), string(id.Node())); err == nil { // on error, fall back to the ID
@@ -225,7 +225,7 @@ func (v *request) EngineName(id peer.EngineID) string {
 }
 
 // cacheNames caches node names so that EngineName does not have to fetch them.
-func (v *request) cacheNames(nodes ...api.Ref) {
+func (v *view) cacheNames(nodes ...api.Ref) {
 	if v.nodes == nil {
 		v.nodes = map[peer.ID]string{}
 	}

@@ -13,7 +13,7 @@ import (
 
 // settingsPage lists the settings and lets the user edit one inline.
 type settingsPage struct {
-	*request
+	*view
 	Finder   *finder
 	Settings []api.Setting
 	Open     string // key of the expanded setting
@@ -21,7 +21,7 @@ type settingsPage struct {
 }
 
 func settings(v *request) (*pageModel, error) {
-	p := &settingsPage{request: v, Open: v.Query("open")}
+	p := &settingsPage{view: &v.view, Open: v.Query("open")}
 	var err error
 	if p.Settings, p.Finder, err = find(v, v.api.Settings, "key", v.T("Search settings")); err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func settingAt(key string) string {
 }
 
 // SettingText formats a setting's value for display. Except for an image, the API accepts the result as a value.
-func (v *request) SettingText(s api.Setting) string {
+func (v *view) SettingText(s api.Setting) string {
 	if s.Type == "picture" && s.Value != "" {
 		_, text, _ := strings.Cut(s.Value, ",")
 		return v.T("image, %s", v.Size(int64(len(text))*3/4))
@@ -86,7 +86,7 @@ func (v *request) SettingText(s api.Setting) string {
 }
 
 // ValueText formats a past or default value of a setting.
-func (v *request) ValueText(s api.Setting, value string) string {
+func (v *view) ValueText(s api.Setting, value string) string {
 	if s.Type == "size" {
 		return exactSize(value)
 	}
@@ -116,7 +116,7 @@ func isSize(name string) bool {
 var byteRange = regexp.MustCompile(`(?:(\d+) to )?(\d+) bytes`)
 
 // Accepts turns the API's description of valid values into a sentence with readable sizes.
-func (v *request) Accepts(text string) string {
+func (v *view) Accepts(text string) string {
 	return sentence(byteRange.ReplaceAllStringFunc(text, func(limits string) string {
 		found := byteRange.FindStringSubmatch(limits)
 		if exactSize(found[2]) == found[2] {
@@ -160,10 +160,10 @@ func valueBefore(s api.Setting, history []api.Audit) string {
 }
 
 // Multiline reports whether a value has line breaks, which a browser would remove from an input element.
-func (v *request) Multiline(value string) bool { return strings.Contains(value, "\n") }
+func (v *view) Multiline(value string) bool { return strings.Contains(value, "\n") }
 
 // SetCommand returns the command line that is equivalent to the setting's form.
-func (v *request) SetCommand(s api.Setting) string {
+func (v *view) SetCommand(s api.Setting) string {
 	if s.Type == "secret" || s.Type == "picture" {
 		return command("usher", "setting", "set", s.Key, "--file", "FILE")
 	}

@@ -13,7 +13,7 @@ import (
 
 // signInPage is shown to users without a valid sign-in cookie.
 type signInPage struct {
-	*request
+	*view
 	To       string // the page to open after signing in
 	Provider string // the provider for single sign-on, which the API serves at /console/sign-in
 	Problem  string
@@ -34,7 +34,7 @@ func (c *console) serveSignIn(w http.ResponseWriter, r *http.Request) {
 
 func (v *request) showSignIn(w http.ResponseWriter, status int, to, problem string) {
 	offer, _ := v.api.SignInOffer(v.ctx()) // on error, the page still offers sign-in with a token
-	v.write(w, status, "sign-in", &signInPage{v, to, offer.Provider, problem})
+	v.write(w, status, "sign-in", &signInPage{&v.view, to, offer.Provider, problem})
 }
 
 // maxKeptForm is the size limit, in bytes, of a form whose sender is not signed in.
@@ -42,7 +42,7 @@ const maxKeptForm = 256 << 10
 
 // keptFormPage holds a form that was submitted after the sign-in had expired.
 type keptFormPage struct {
-	*request
+	*view
 	Action string
 	Form   url.Values // nil if it could not be kept
 }
@@ -60,7 +60,7 @@ func (v *request) keepForm(w http.ResponseWriter) {
 	if !intact {
 		form = nil
 	}
-	v.write(w, http.StatusForbidden, "kept-form", &keptFormPage{v, v.r.URL.EscapedPath(), v.withoutSecrets(form)})
+	v.write(w, http.StatusForbidden, "kept-form", &keptFormPage{&v.view, v.r.URL.EscapedPath(), v.withoutSecrets(form)})
 }
 
 func (c *console) signIn(w http.ResponseWriter, r *http.Request) {
@@ -123,7 +123,7 @@ func signOutEverywhere(v *request, _ url.Values) (*pageModel, error) {
 }
 
 // Name returns the caller's display name.
-func (v *request) Name() string {
+func (v *view) Name() string {
 	if v.Me.Name != "" {
 		return v.Me.Name
 	}
@@ -133,7 +133,7 @@ func (v *request) Name() string {
 // linkPage shows the identity that a sign-in link grants. The user must press a button to sign in, so that a program that merely
 // fetches the link does not use it up.
 type linkPage struct {
-	*request
+	*view
 	Who api.Whoami
 }
 
@@ -144,7 +144,7 @@ func (c *console) serveLink(w http.ResponseWriter, r *http.Request) {
 		v.showSignIn(w, http.StatusNotFound, "", sentence(err.Error()))
 		return
 	}
-	v.write(w, http.StatusOK, "link", &linkPage{v, who})
+	v.write(w, http.StatusOK, "link", &linkPage{&v.view, who})
 }
 
 func (c *console) useLink(w http.ResponseWriter, r *http.Request) {

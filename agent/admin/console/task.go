@@ -14,7 +14,7 @@ import (
 
 // taskPage shows one task: its status, its latest run and output, its dependencies and its upcoming runs.
 type taskPage struct {
-	*request
+	*view
 	Task    api.Task
 	Last    *api.Occurrence // the displayed run, including its attempts
 	Output  *api.Output
@@ -32,7 +32,7 @@ const (
 func task(v *request) (*pageModel, error) {
 	name := v.r.PathValue("task")
 	t, err := v.api.Task(v.ctx(), name, api.NextTimes(taskTimes), api.LastRuns(api.MaxRuns))
-	p := &taskPage{request: v, Task: t, Deleted: hasStatus(err, http.StatusNotFound)}
+	p := &taskPage{view: &v.view, Task: t, Deleted: hasStatus(err, http.StatusNotFound)}
 	if err != nil && !p.Deleted {
 		return nil, err
 	}
@@ -247,7 +247,7 @@ func (p *taskPage) ChainSteps() [][]api.Link {
 }
 
 // LinkBadge returns the status badge of a task in a chain.
-func (v *request) LinkBadge(l api.Link) badge {
+func (v *view) LinkBadge(l api.Link) badge {
 	switch {
 	case len(l.HeldBy) > 0 && !isRunning(l.State) && l.State != "pending":
 		return badge{"warn", "wait", v.T("waiting")}
@@ -275,7 +275,7 @@ func (p *taskPage) CauseButtons(l api.Link) []button {
 func isRunning(state string) bool { return state == "started" || state == "claimed" }
 
 // Why describes what triggered a run.
-func (v *request) Why(o api.Occurrence) string {
+func (v *view) Why(o api.Occurrence) string {
 	switch {
 	case o.Cause == "after", o.Cause == "all-of":
 		by := o.By

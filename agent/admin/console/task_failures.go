@@ -18,7 +18,7 @@ func failureState(f *api.TaskFailures) string {
 }
 
 // FailureNote gives the nodes, the values and the error of a failed run.
-func (v *request) FailureNote(r api.FailedRun) string {
+func (v *view) FailureNote(r api.FailedRun) string {
 	parts := []string{v.Some(r.Nodes), valuesText(r.Values), r.Error}
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), ": ")
 }

@@ -312,7 +312,7 @@ func (p *taskPage) Facts() []fact {
 }
 
 // named returns the label of the option with the given value, or the value itself if there is no such option.
-func (v *request) named(all []option, value string) string {
+func (v *view) named(all []option, value string) string {
 	for _, o := range all {
 		if o.Value == value {
 			return o.Name
@@ -322,7 +322,7 @@ func (v *request) named(all []option, value string) string {
 }
 
 // overlaps returns the policies for a run that becomes due while the previous one is unfinished.
-func (v *request) overlaps() []option {
+func (v *view) overlaps() []option {
 	return []option{
 		{"", v.T("skip the new run")}, {"queue-one", v.T("queue the latest run")}, {"allow", v.T("run in parallel")},
 		{"cancel-previous", v.T("cancel the previous run")},
@@ -330,11 +330,11 @@ func (v *request) overlaps() []option {
 }
 
 // missed returns the policies for runs that were due while no node could run the task.
-func (v *request) missed() []option {
+func (v *view) missed() []option {
 	return []option{{"", v.T("run the latest")}, {"run-all", v.T("run the latest ten")}, {"skip", v.T("skip them")}}
 }
 
-func (v *request) spreads() []option {
+func (v *view) spreads() []option {
 	return []option{
 		{"", v.T("one node or engine")}, {"in-turn", v.T("all eligible nodes or engines, one at a time")},
 		{"at-once", v.T("all eligible nodes or engines, in parallel")},

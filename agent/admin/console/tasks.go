@@ -13,7 +13,7 @@ import (
 
 // tasksPage lists the tasks with their last and next runs.
 type tasksPage struct {
-	*request
+	*view
 	Finder *finder
 	Tasks  []api.Task
 	Day    *day // nil if there are no statistics
@@ -56,12 +56,12 @@ func tasks(v *request) (*pageModel, error) {
 		button{Name: v.T("New task"), Href: at("new-task"), Needs: "scheduler", Class: "main"},
 	)
 	return &pageModel{
-		Title: v.T("Tasks"), Lead: lead, Buttons: buttons, Parts: []string{"day", "finder", "tasks"}, Data: &tasksPage{v, f, list, runs},
+		Title: v.T("Tasks"), Lead: lead, Buttons: buttons, Parts: []string{"day", "finder", "tasks"}, Data: &tasksPage{&v.view, f, list, runs},
 	}, nil
 }
 
 // Does returns a short description of a task's action.
-func (v *request) Does(t api.Task) string {
+func (v *view) Does(t api.Task) string {
 	switch {
 	case t.App != "":
 		return v.T("runs the script of app %s", t.App)
@@ -78,7 +78,7 @@ func (v *request) Does(t api.Task) string {
 }
 
 // Starts describes a task's schedule and other triggers.
-func (v *request) Starts(t api.TaskSpec) string {
+func (v *view) Starts(t api.TaskSpec) string {
 	var out []string
 	if t.Cron != "" {
 		out = append(out, v.cron(t.Cron)+v.zoneOf(t))
@@ -96,7 +96,7 @@ func (v *request) Starts(t api.TaskSpec) string {
 }
 
 // trigger describes a common trigger in words. It returns other triggers unchanged.
-func (v *request) trigger(text string) string {
+func (v *view) trigger(text string) string {
 	if other, ok := strings.CutPrefix(text, "after "); ok {
 		if other, ok = strings.CutSuffix(other, " succeeded"); ok {
 			return v.T("after %s", strings.Trim(other, `"`))
@@ -109,7 +109,7 @@ func (v *request) trigger(text string) string {
 }
 
 // RunBadge returns a run's status badge.
-func (v *request) RunBadge(o api.Occurrence) badge {
+func (v *view) RunBadge(o api.Occurrence) badge {
 	switch o.State {
 	case "succeeded":
 		return badge{"", "ok", v.T("succeeded")}
@@ -128,7 +128,7 @@ func (v *request) RunBadge(o api.Occurrence) badge {
 
 // TaskBadge returns a task's status badge, which shows why it will not run, a failure that needs attention, or the state of its
 // latest run.
-func (v *request) TaskBadge(t api.Task) badge {
+func (v *view) TaskBadge(t api.Task) badge {
 	switch {
 	case t.Error != "":
 		return badge{"bad", "bad", v.T("cannot run")}
@@ -147,7 +147,7 @@ func (v *request) TaskBadge(t api.Task) badge {
 }
 
 // TaskNote returns the detail text below the task's status badge.
-func (v *request) TaskNote(t api.Task) string {
+func (v *view) TaskNote(t api.Task) string {
 	switch {
 	case t.Error != "":
 		return t.Error
@@ -170,12 +170,12 @@ func (v *request) TaskNote(t api.Task) string {
 }
 
 // NeedsAttention reports whether a task's row is highlighted as a problem.
-func (v *request) NeedsAttention(t api.Task) bool {
+func (v *view) NeedsAttention(t api.Task) bool {
 	return t.Failed != nil || v.TaskBadge(t).Class == "bad"
 }
 
 // NextTime describes when a task runs next.
-func (v *request) NextTime(t api.Task) string {
+func (v *view) NextTime(t api.Task) string {
 	switch {
 	case len(t.Next) > 0:
 		return v.When(t.Next[0])
@@ -188,7 +188,7 @@ func (v *request) NextTime(t api.Task) string {
 }
 
 // TaskButtons returns the buttons for a task's row in a list.
-func (v *request) TaskButtons(t api.Task) []button {
+func (v *view) TaskButtons(t api.Task) []button {
 	return v.buttons(button{Name: v.T("Run"), Href: at("tasks", t.Name, "run"), Needs: "runner", Class: "quiet"})
 }
 
@@ -262,7 +262,7 @@ func (p *tasksPage) HasRuns() bool {
 }
 
 // RunsAltText describes the chart of recent runs for screen readers.
-func (v *request) RunsAltText(all []api.PastRun) string {
+func (v *view) RunsAltText(all []api.PastRun) string {
 	failed := 0
 	for _, r := range all {
 		failed += b2i(isFailure(r.State))
@@ -271,7 +271,7 @@ func (v *request) RunsAltText(all []api.PastRun) string {
 }
 
 // cron describes a common cron expression in words. It returns other expressions unchanged.
-func (v *request) cron(expression string) string {
+func (v *view) cron(expression string) string {
 	f := strings.Fields(expression)
 	if len(f) != 5 || f[3] != "*" {
 		return expression
@@ -302,7 +302,7 @@ func (v *request) cron(expression string) string {
 }
 
 // zoneOf returns a suffix that names the time zone of a task's schedule, or "" if the page shows its times in the same zone.
-func (v *request) zoneOf(t api.TaskSpec) string {
+func (v *view) zoneOf(t api.TaskSpec) string {
 	if zone := cmp.Or(t.Zone, "UTC"); zone != v.Zone() {
 		return " (" + zone + ")"
 	}

@@ -124,7 +124,7 @@ func (v *request) loadChart(of api.FiguresFilter, due []api.Task) (*day, error) 
 	v.addFigures(d, f, of)
 	if of.Application != "" {
 		d.Table += "?application=" + of.Application
-		d.Gathered = gatheredOf(v, api.List[api.Figures]{Missing: f.Missing, Gathering: f.Gathering})
+		d.Gathered = v.gatheredOf(api.List[api.Figures]{Missing: f.Missing, Gathering: f.Gathering})
 		return d, nil
 	}
 	if of.Node != "" {
@@ -241,7 +241,7 @@ func figures(v *request) (*pageModel, error) {
 		for i := range t.Rows {
 			t.Rows[i].Cells = t.Rows[i].Cells[2:5]
 		}
-		t.Gathered = gatheredOf(v, api.List[api.Figures]{Missing: f.Missing})
+		t.Gathered = v.gatheredOf(api.List[api.Figures]{Missing: f.Missing})
 	}
 	if len(f.Absences) == 0 {
 		return v.tables(s, t), nil

@@ -86,7 +86,7 @@ func (v *request) denials() ([]table, error) {
 			Cells: text(a.Application, a.Document, sentence(a.Reason), strconv.Itoa(a.Count), v.When(a.Last)),
 		})
 	}
-	t.Gathered = gatheredOf(v, all)
+	t.Gathered = v.gatheredOf(all)
 	return []table{t}, err
 }
 

@@ -30,7 +30,8 @@ func sessions(v *request) (*pageModel, error) {
 	var err error
 	p.Sessions, p.Finder, err = find(v, func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
 		l, err := v.api.Sessions(ctx, filter, append(opts, api.Soon())...)
-		if p.Gathered = v.gatheredOf(l); isWhole && isCounted(l) {
+		p.Gathered = v.gatheredOf(l)
+		if isWhole && isCounted(l) {
 			open = l.Totals.All
 		}
 		return l, err

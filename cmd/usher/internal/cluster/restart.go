@@ -119,7 +119,7 @@ func confirmRestarts(c *command.Call, only peer.ID) ([]api.Node, error) {
 		return nil, command.Failed("omit --address", "node %s is not in this cluster", only)
 	}
 
-	// The steps never refuse a restart, because each may be ignored for good reasons, and scripts with --yes must keep working.
+	// The steps never refuse a restart, because an operator may have a reason to skip one, and scripts with --yes must keep working.
 	if cluster.FeatureLevel < stepsLevel && (only == "" || rises) {
 		var steps output.Printer
 		checkUpgrade(c, cluster.FeatureLevel).print(&steps)

@@ -150,6 +150,7 @@ func TestRestartListsTheUpgradeStepsUntilTheClusterIsUpgraded(t *testing.T) {
 		{"--all --dry-run --output json", unchanged, []string{"exit 0", `"id": "program_attempts"`, `"unchecked": []`}, []string{"POST /"}},
 		{"--all --dry-run", operator, []string{"exit 6", step, "cannot check the join tokens: this needs the role admin"}, nil},
 		{"--all --dry-run --output json", upgraded, []string{"exit 0", `"steps": []`}, []string{"/v1/tasks"}},
+		{"--all --dry-run", upgraded, []string{"exit 0", "has been upgraded"}, []string{"found 0"}},
 		{"--all --dry-run", older, []string{"exit 1", step, "upgrade to 0.11.0 first"}, nil},
 		{"--all", unchanged, []string{"exit 2", step, "add --yes"}, []string{restarts}},
 		{"--all --yes", operator, []string{"exit 0", "cannot check the join tokens", "3 nodes restarted"}, nil},

@@ -48,6 +48,9 @@ func upgradeSteps(f facts) []upgradeStep {
 		{"program_attempts", f.tasksWith(func(t api.Task) bool { return t.Program != "" && t.Attempts == 3 && t.RetryDelay == 0 }),
 			"BEFORE THE UPGRADE: these programs have three attempts, and will get one",
 			"if a program is safe to repeat, run usher task set NAME --attempts 4 now, or give it --attempts 3 after the upgrade"},
+		{"app_writes", collect(f.warnings, hasSavedFiles),
+			"BEFORE THE UPGRADE: these apps have saved files; if those are beside their code, a restart sets them aside for a week",
+			"deploy with data: true in usher-app.yaml and upload the files to the data folder, or with data: false if they are disposable"},
 		{"request_attempts", f.tasksWith(repeatsRequest),
 			"these tasks keep their three attempts, so they may repeat a POST or PATCH",
 			"where a repetition does harm, run usher task set NAME --attempts 1"},
@@ -66,9 +69,6 @@ func upgradeSteps(f facts) []upgradeStep {
 		{"grant_slash", collect(f.grants, endsInSlash),
 			"the paths of these grants end in a slash; they keep their effect, but may raise grants_no_effect, and new ones are refused",
 			"replace a path such as /hr/ with /hr/* for the folder, or /hr for that one address, also in scripts and cluster files"},
-		{"app_writes", collect(f.warnings, hasSavedFiles),
-			"these apps have saved files; if those are beside their code, a deployment without the key data will be refused",
-			"add data: true to usher-app.yaml to keep the files, or data: false if they are disposable"},
 		{"app_tokens", collect(f.tokens.API, isForOneApp),
 			"these API tokens are only for one app, and will be revoked when it is removed",
 			"add --keep-data to scripts that remove the app and deploy it again"},
@@ -200,6 +200,7 @@ func (f facts) hasEngineCA(a api.Application) (object, bool) {
 
 // upgradeReport lists the steps that concern a cluster. It is what node restart --dry-run prints as JSON.
 type upgradeReport struct {
+	Upgraded  bool          `json:"upgraded"` // nothing was checked, because the upgrade is complete
 	Steps     []upgradeStep `json:"steps"`
 	Unchecked []string      `json:"unchecked"` // what could not be read, and why
 }
@@ -207,8 +208,8 @@ type upgradeReport struct {
 // checkUpgrade finds the steps for a cluster at a feature level. It only reads, and a failure does not stop it, because a token that may
 // restart nodes need not have the right to read everything.
 func checkUpgrade(c *command.Call, level uint32) *upgradeReport {
-	r := &upgradeReport{Steps: []upgradeStep{}, Unchecked: []string{}}
-	if level >= stepsLevel {
+	r := &upgradeReport{Upgraded: level >= stepsLevel, Steps: []upgradeStep{}, Unchecked: []string{}}
+	if r.Upgraded {
 		return r
 	}
 
@@ -234,6 +235,11 @@ func (r *upgradeReport) read[T any](c *command.Call, what string, list command.L
 
 // print shortens no list of names, because the upgrade erases the evidence for some.
 func (r *upgradeReport) print(o *output.Printer) {
+	if r.Upgraded {
+		o.Line("the cluster has been upgraded, so its steps can no longer be listed; see docs/reference/upgrade-notes.md")
+		return
+	}
+
 	o.Line("found %s for this cluster\n", output.Plural(len(r.Steps), "upgrade step"))
 	for _, s := range r.Steps {
 		o.Line("%s:\n  %s\n  next: %s\n", s.Change, strings.Join(s.names(), ", "), s.Next)

@@ -82,9 +82,9 @@ func TestRollingUpgrade(t *testing.T) {
 // checkSteps checks that every agent, whichever version it runs, supplies all that the list of upgrade steps needs.
 func (u *upgradeCluster) checkSteps(ctx context.Context, level uint32) {
 	u.t.Helper()
-	want := []string{"found 3 upgrade steps", "will get one:\n  book\n", "in their group:\n  book\n", "(ada in audit)"}
+	want := []string{"found 3 upgrade steps", "will get one:\n  book\n", "starts them:\n  book\n", "(ada in audit)"}
 	if level == fsm.FeatureLevel {
-		want = []string{"found 0 upgrade steps"}
+		want = []string{"has been upgraded"}
 	}
 
 	for _, a := range u.Agents {

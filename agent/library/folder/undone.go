@@ -130,6 +130,7 @@ func (f *Folder) DropRedundantUndone(ctx context.Context, published map[string]F
 		// The comparison is too slow for the lock, and the directory's run may still have been adding files.
 		f.mu.Lock()
 		if f.IsGone(path.Join(dir, incomplete)) && slices.Equal(files, f.undoneIn(dir)) {
+			f.cfg.Log.Info().Str("kept", dir).Msg("deleting the files of a failed run, because each is empty or begins a published file")
 			err = errors.Join(err, f.root.RemoveAll(dir))
 		}
 		f.mu.Unlock()

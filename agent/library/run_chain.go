@@ -181,8 +181,9 @@ func (run *Run) checkParts(ctx context.Context, hasDependents bool) (notes []str
 		// dependent may need it. But other nodes would keep reading the old content of a published file.
 		hasOutput := run.cfg.Program && len(run.cfg.Writes) > 0
 		isDirectProgram := run.cfg.Program && run.cfg.Direct
-		mayBeMissed := hasOutput && published >= 0 || hasDependents && (hasOutput || run.writesAnywhere())
-		if isDirectProgram || mayBeMissed {
+		leavesOldContent := hasOutput && published >= 0
+		mayBeNeeded := hasDependents && (hasOutput || run.writesAnywhere())
+		if isDirectProgram || leavesOldContent || mayBeNeeded {
 			return notes, run.final(fmt.Errorf("library %s: %s", p.r.name, text))
 		}
 

@@ -148,6 +148,20 @@ func TestGossipAloneDoesNotDemoteVoters(t *testing.T) {
 	})
 }
 
+func TestAutopilotActsBetweenTicksOnlyUntilClusterSurvivesAFailure(t *testing.T) {
+	for voters, want := range map[int]bool{1: true, 2: true, 3: false, 5: false} {
+		synctest.Test(t, func(t *testing.T) {
+			store := newVoters(t, voters).stores[0]
+			n := node.New(voterID(0), fsm.View{}, time.Now, zerolog.Nop())
+			a := newAutopilot(Config{Node: n, Store: store, Nodes: unseen{}, Started: time.Now()})
+
+			if got := len(a.urgentSteps(store.View())) > 0; got != want {
+				t.Errorf("with %d voters: has steps between ticks = %v, want %v", voters, got, want)
+			}
+		})
+	}
+}
+
 // unseen implements Nodes for a gossip layer that sees no nodes.
 type unseen struct{}
 

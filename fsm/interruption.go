@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -47,15 +48,37 @@ func (v View) HasGroup(t *Task) bool {
 
 // AwaitedBy returns the one among interruptions that keeps a task with a group on its node, or nil. Below LevelRunOnce, a task that
 // declares nothing waits only for itself, and holds up no other.
-func (v View) AwaitedBy(t *Task, interruptions []*Interruption) *Interruption {
+func (v View) AwaitedBy(t *Task, interruptions []*Interruption) (first *Interruption) {
 	for _, i := range interruptions {
 		isShared := v.FeatureLevel() >= LevelRunOnce || !i.Alone && v.declares(t.Name)
 		isOfGroup := i.Tag == t.Tag && isShared
-		if !i.Released && (i.Task == t.Name || isOfGroup) {
+		if i.Released || i.Task != t.Name && !isOfGroup {
+			continue
+		}
+
+		if v.FeatureLevel() < LevelRunOnce {
 			return i
 		}
+		first = FirstAwaited(t, first, i)
 	}
-	return nil
+	return first
+}
+
+// FirstAwaited returns the one of two interruptions, which may be nil, whose node a task must run on. A group has them on several nodes if
+// the program that reports a crash is interrupted too. The task's own work comes first. Otherwise the older one counts, because the later
+// run lacked its work.
+func FirstAwaited(t *Task, a, b *Interruption) *Interruption {
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
+	}
+
+	switch ownsA, ownsB := a.Task == t.Name, b.Task == t.Name; {
+	case ownsA && !ownsB:
+		return a
+	case ownsB && !ownsA, b.Fence < a.Fence:
+		return b
+	}
+	return a
 }
 
 // IsReleased reports whether a node has yet to set aside what it had left in a library.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -376,6 +377,38 @@ func TestRunTriesAnotherNodeBeforeItWaitsLongForItsFiles(t *testing.T) {
 		task := &fsm.Task{Attempts: test.attempts, RetryDelay: test.delay, CatchUp: time.Hour}
 		if got := patienceOf(task, &fsm.Occurrence{History: test.history}, now); got != test.want {
 			t.Errorf("%s waits for %s, want %s", name, got, test.want)
+		}
+	}
+}
+
+func TestAlertIsADependentOnlyOfTasksThatMayWriteInPlace(t *testing.T) {
+	writes := map[fsm.Writing][]string{
+		fsm.WritingUnstated: nil,
+		fsm.WritingNothing:  {fsm.WritesNothing},
+		fsm.WritingDirect:   {fsm.WritesDirect},
+		fsm.WritingShared:   {"orders/a.csv"},
+		fsm.WritingOutput:   {"out/a.csv"},
+		fsm.WritingBoth:     {"orders/a.csv", "out/a.csv"},
+	}
+	for writing := range fsm.Writings {
+		for _, result := range []string{"succeeded", "any", "failed"} {
+			s := newProgramState(t)
+			s.must(&fsm.PutLibrary{Name: "out", Copies: 2, Least: 1})
+			s.must(&fsm.PutWritingTask{Task: hourlyProgram("export"), Writes: writes[writing]})
+			if got := s.fsm.View().WritingOf("export"); got != writing {
+				t.Fatalf("the case for the way of writing %d has the way %d", writing, got)
+			}
+
+			trigger, err := fsm.ParseTrigger("after export " + result)
+			testkit.OK(t, err)
+			mail := hourlyProgram("mail")
+			mail.Triggers = []fsm.Trigger{trigger}
+			s.must(&fsm.PutWritingTask{Task: mail})
+
+			want := result != "failed" || writing != fsm.WritingOutput
+			if got := hasDependents(s.fsm.View(), "export"); got != want {
+				t.Errorf("with --writes %q and the trigger \"after export %s\": hasDependents = %t, want %t", writes[writing], result, got, want)
+			}
 		}
 	}
 }

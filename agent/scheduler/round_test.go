@@ -64,12 +64,15 @@ func (s *programState) must(c fsm.Command) {
 	testkit.OK(s.tb, results[0].Err())
 }
 
-// program adds an hourly task.
-func (s *programState) program(name, writes string) {
-	t := fsm.Task{
+func hourlyProgram(name string) fsm.Task {
+	return fsm.Task{
 		Name: name, Action: fsm.ActionExec, Program: "p", Every: time.Hour, Start: at(0), Attempts: 3, Timeout: time.Hour, CatchUp: time.Hour,
 	}
-	s.must(&fsm.PutWritingTask{Task: t, Writes: []string{writes}})
+}
+
+// program adds an hourly task.
+func (s *programState) program(name, writes string) {
+	s.must(&fsm.PutWritingTask{Task: hourlyProgram(name), Writes: []string{writes}})
 }
 
 // begin starts a manual run on a node.

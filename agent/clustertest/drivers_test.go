@@ -115,6 +115,7 @@ func TestSaturatedEnginesGetUsersOnlyAsLastResort(t *testing.T) {
 
 		// If only saturated engines are left, they get the users.
 		c.drain(healthy, true)
+		c.Settle() // The drain returns before every door has applied it.
 		if on := c.openSessions(10, "/"); on[blocked.Name]+on[short.Name] != 10 {
 			t.Errorf("users by node while only saturated engines are left: %v, want all 10 on them", on)
 		}

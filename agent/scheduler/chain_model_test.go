@@ -120,6 +120,13 @@ func (m *chainModel) observe(v fsm.View) {
 			m.gateDecided(v, o)
 		}
 	}
+
+	// A disagreement would otherwise show only in a few seeds, and rounds later.
+	for name, g := range m.gates {
+		if waits := v.Task(name).Triggers[0].Round.Waits(); waits != g.complete {
+			m.fail("the trigger of task %s has a complete round: %t, want %t", name, waits, g.complete)
+		}
+	}
 }
 
 // resultOf returns whether all parts of a run have succeeded, and whether any has started or was missed.
@@ -164,7 +171,7 @@ func (m *chainModel) runEnded(v fsm.View, o *fsm.Occurrence, created []*fsm.Occu
 			g.later[o.Task] = true
 		default:
 			g.succeeded[o.Task] = true
-			m.completeIfAllPresent(v, g)
+			m.completeIfAllPresent(v, name)
 			if g.complete {
 				next = append(next, fsm.OccurrenceID{Task: name})
 			}
@@ -205,8 +212,14 @@ func (m *chainModel) replaceGate(name string, next []fsm.OccurrenceID) {
 	}
 }
 
-func (m *chainModel) completeIfAllPresent(v fsm.View, g *gate) {
+func (m *chainModel) completeIfAllPresent(v fsm.View, dependent string) {
+	g := m.gates[dependent]
 	if g.complete || len(g.succeeded) < len(g.tasks) {
+		return
+	}
+
+	// The model keeps no order of tasks. The tests in chain_order_test.go check when a trigger may hold back its round for that reason.
+	if v.Task(dependent).Triggers[0].OutOfStep() != "" {
 		return
 	}
 
@@ -239,7 +252,7 @@ func (m *chainModel) gateDecided(v fsm.View, o *fsm.Occurrence) {
 	m.decided++
 	m.replaceGate(o.Task, doneBy(v, o))
 	g.succeeded, g.later, g.complete = g.later, map[string]bool{}, false
-	m.completeIfAllPresent(v, g)
+	m.completeIfAllPresent(v, o.Task)
 }
 
 // step lets a second pass, plans, and advances some runs. A run fails with a probability of one in failEvery, or never if that is 0.

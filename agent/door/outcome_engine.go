@@ -31,9 +31,9 @@ type attempt struct {
 func recordAttempt(e *session.LocalEngine, r *request, a *attempt) {
 	switch {
 	case a.hasFailed(r):
-		e.Recent.RecordFailure(a.took, r.clientHash(), crc32.ChecksumIEEE(r.Path))
+		e.Recent.Requests.RecordFailure(a.took, r.clientHash(), crc32.ChecksumIEEE(r.Path))
 	case a.status != 0: // Any other attempt without a response is not counted.
-		e.Recent.Record(a.took)
+		e.Recent.Requests.Record(a.took)
 	}
 }
 

@@ -41,6 +41,9 @@ type proxiedWebSocket struct {
 	admission *admission  // nil for a request from another agent
 }
 
+// streamlitSocket is how the path of Streamlit's WebSocket ends, with any prefix and also for a deployed app.
+const streamlitSocket = "/_stcore/stream"
+
 // tunnel starts proxying a WebSocket between the client and resp's connection to node, and returns immediately. On success, g
 // finishes the request when the WebSocket closes. On error, the caller must finish it. ping is 0 if the user is connected to
 // another door.
@@ -63,7 +66,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	}
 	var observer tunnel.Observer
 	if g.lease != nil {
-		observer = &g.lease.Engine.Work
+		observer = g.lease.Engine
 	}
 	patience := t.HeadTimeout
 	// The kernel drops a silent connection after a minute or after patience, whichever is longer. That must not happen during the
@@ -76,7 +79,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	d.tunnels.Start(tunnel.Config{
 		Client: cc, Server: resp.Conn, ClientBuffered: early, ServerBuffered: slices.Clone(resp.Buffered),
 		Ping: ping, IdleTimeout: t.WebSocketIdle, WarnBefore: t.WebSocketIdleWarning, Warn: g.warn, End: g.leave, Observer: observer,
-		Patience: patience, Resumable: g.resumable,
+		Patience: patience, Resumable: g.resumable, Streamlit: bytes.HasSuffix(p.req.Path, []byte(streamlitSocket)),
 	}, func(w *tunnel.Tunnel) { g.open(w, node) })
 	return nil
 }

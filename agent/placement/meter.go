@@ -146,14 +146,17 @@ func (m *Meter) Read(now int64) peer.Work {
 	m.advance(now)
 	switch elapsed := float64(now - m.read); {
 	case elapsed > 0:
-		busy, queue := float64(m.busySum)/elapsed, float64(m.queueSum)/elapsed
+		// Waited reports seconds at once. If what exceeds this period were dropped, a full engine would look idle between its results.
+		surplus := min(max(m.busySum-int64(elapsed), 0), int64(LongestWait))
+		busy, queue := float64(m.busySum-surplus)/elapsed, float64(m.queueSum)/elapsed
+
 		fast, slow := -math.Expm1(-elapsed/float64(loadWindow)), -math.Expm1(-elapsed/float64(costWindow))
-		m.busy = min(1, m.busy+fast*(busy-m.busy)) // cap at 1, because Waited can report more time than has elapsed
+		m.busy = min(1, m.busy+fast*(busy-m.busy)) // The surplus is limited, so busy can exceed 1.
 		m.queue += fast * (queue - m.queue)
 		m.fresh -= fast * m.fresh
 		m.demand += slow * (busy + queueFactor*(queue-float64(m.idleSum)/elapsed) - m.demand)
 		m.active += slow * (float64(m.activeSum)/elapsed - m.active)
-		m.read, m.busySum, m.queueSum, m.idleSum, m.activeSum = now, 0, 0, 0, 0
+		m.read, m.busySum, m.queueSum, m.idleSum, m.activeSum = now, surplus, 0, 0, 0
 	case elapsed < -float64(time.Second): // the clock was set back
 		m.read, m.at, m.lastBusy = now, now, now
 	}

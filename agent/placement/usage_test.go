@@ -64,17 +64,36 @@ func TestMeterAveragesBusyTimeQueueAndSessionCost(t *testing.T) {
 	}
 }
 
+func TestEngineThatIsAlwaysBusyStaysLoadedBetweenItsLongResults(t *testing.T) {
+	const result, tick = 4 * time.Second, 100 * time.Millisecond
+	var m Meter
+	at := func(d time.Duration) int64 { return int64(time.Hour + d) }
+	for now := time.Duration(0); now < time.Minute; now += tick {
+		if now > 0 && now%result == 0 {
+			m.Waited(at(now-result), at(now))
+		}
+		if got := m.Read(at(now)); now > 20*time.Second && got.Busy < 950 {
+			t.Fatalf("Read after %s = %+v, want Busy of at least 950", now, got)
+		}
+	}
+
+	m.Read(at(time.Minute + LongestWait))
+	if got := m.Read(at(time.Minute + LongestWait + 5*loadWindow)); got.Busy > 10 {
+		t.Errorf("Read after the last result = %+v, want an idle engine", got)
+	}
+}
+
 func TestMeterAveragesDecayOverTime(t *testing.T) {
 	var m Meter
 	at := func(d time.Duration) int64 { return int64(time.Hour + d) }
 	m.Read(at(0))
 	m.Opened()
-	m.Waited(at(-4*time.Second), at(time.Millisecond))
-	if got := m.Read(at(time.Millisecond)); got.Fresh != 1000 || got.Busy != 1000 {
-		t.Errorf("Read after a long wait = %+v, want Fresh and Busy of 1000", got)
+	m.Waited(at(0), at(loadWindow))
+	if got := m.Read(at(loadWindow)); got.Fresh != 1000 || got.Busy != 632 { // 1000 - 1000/e
+		t.Errorf("Read after a wait of one time constant = %+v, want Fresh of 1000 and Busy of 632", got)
 	}
-	if got := m.Read(at(loadWindow)); got.Fresh != 368 || got.Busy != 368 { // after one time constant, 1000 has decayed to 1000/e
-		t.Errorf("Read one time constant later = %+v, want Fresh and Busy of 368", got)
+	if got := m.Read(at(2 * loadWindow)); got.Fresh != 368 || got.Busy != 233 { // each has decayed by the factor e
+		t.Errorf("Read one time constant later = %+v, want Fresh of 368 and Busy of 233", got)
 	}
 	m.Read(at(-time.Minute)) // the clock is set back
 	if got := m.Read(at(-time.Minute + 20*time.Second)); got.Fresh != 0 || got.Busy != 0 {

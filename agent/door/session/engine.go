@@ -56,7 +56,7 @@ type LocalEngine struct {
 	answered atomic.Uint64 // requests served since the agent started
 	isHung   atomic.Bool   // a copy of silence.isHung for the fast path
 	Circuit  circuit.Circuit
-	Recent   stats.Recent // the requests that it has received from this node
+	Recent   stats.Engine // what it has received from this node
 	limits   func(engine string) Limits
 
 	mu        sync.Mutex
@@ -208,7 +208,7 @@ func (e *LocalEngine) settled(door peer.ID, since Stamp, now int64) (settled, re
 func (e *LocalEngine) load(health peer.Health, now int64) peer.EngineLoad {
 	l := peer.EngineLoad{
 		Name: e.Name(), Health: health, Busy: health == peer.Unhealthy && e.Busy(), InFlight: int(e.inFlight.Load()), Permille: -1,
-		Outcomes: e.Recent.Outcomes(),
+		Outcomes: e.Recent.Requests.Outcomes(),
 	}
 	l.Usage.Work = e.Work.Read(now)
 	e.mu.Lock()
@@ -253,12 +253,18 @@ func (w *workMeter) noteResponse() {
 
 // Replied implements tunnel.Observer. A late message from the engine does not count as a reply, because some messages, such as
 // heartbeats, get no reply at all.
-func (w *workMeter) Replied(previous, asked, now int64) {
-	w.noteResponse()
-	w.Resumed(time.Duration(asked - previous))
-	if now-asked <= int64(placement.LongestWait) {
-		w.Waited(asked, now)
+func (e *LocalEngine) Replied(previous, asked, now int64, isAck bool) {
+	e.Work.noteResponse()
+	e.Work.Resumed(time.Duration(asked - previous))
+	if !isAck && now-asked <= int64(placement.LongestWait) {
+		e.Finished(asked, now)
 	}
+}
+
+// Finished implements tunnel.Observer.
+func (e *LocalEngine) Finished(asked, now int64) {
+	e.Work.Waited(asked, now)
+	e.Recent.Messages.Record(time.Duration(now - asked))
 }
 
 // Isolating is an Engine that may run its documents independently of each other. A request without a response then says nothing

@@ -14,6 +14,7 @@ type Count struct {
 	Answers  Times
 	Failures uint64
 	Slowest  time.Duration `json:",omitempty"` // the longest response time; 0 if unknown
+	Messages uint64        `json:",omitempty"` // those of Answers that are waits on a WebSocket, and no requests
 }
 
 // Meter turns a door's cumulative counters into per-minute values. The zero value is ready to use. It is not safe for concurrent

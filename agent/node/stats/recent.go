@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -162,25 +161,3 @@ func slowestPath(all map[origin]int) (path uint32, waits int) {
 }
 
 func asInt(n uint64) int { return int(min(n, math.MaxInt32)) }
-
-// Responses sums up the counts of one or more nodes.
-func Responses(counts ...Count) *api.Responses {
-	var sum Count
-	for _, c := range counts {
-		sum.Failures += c.Failures
-		for i, n := range c.Answers {
-			sum.Answers[i] += n
-		}
-		sum.Slowest = max(sum.Slowest, c.Slowest)
-	}
-
-	// The times are estimated from buckets, so more than two digits would claim a false precision.
-	took := func(percent uint64) api.Duration {
-		d, unit := sum.Answers.percentile(percent, sum.Slowest), 100*time.Microsecond
-		for d >= 100*unit {
-			unit *= 10
-		}
-		return api.Duration(d.Round(unit))
-	}
-	return &api.Responses{Requests: asInt(sum.Answers.Total()), Errors: asInt(sum.Failures), Median: took(50), P95: took(95)}
-}

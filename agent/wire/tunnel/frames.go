@@ -30,8 +30,8 @@ const (
 	frameDone                   // the frame's payload is complete; follows headRead always
 )
 
-// frameScanner follows one direction of a WebSocket by its frame headers. It looks
-// at no payload and keeps 16 bytes of state. The zero value is at the beginning of
+// frameScanner follows one direction of a WebSocket by its frame headers. It stores
+// no payload and keeps 16 bytes of state. The zero value is at the beginning of
 // a stream.
 type frameScanner struct {
 	left    uint64 // in the header, the length parsed so far; afterwards, the remaining payload
@@ -58,6 +58,18 @@ func (s *frameScanner) control() bool { return s.first&0x08 != 0 }
 func (s *frameScanner) nearlyEmpty() bool {
 	const longest = 4
 	return s.got == 1 || s.second&^maskBit <= longest // After the first byte, the length is not known yet.
+}
+
+// endsScript reports whether the frame that has just ended with the bytes of tail is Streamlit's script_finished. That is a short,
+// uncompressed message whose last field has the number 6.
+func (s *frameScanner) endsScript(tail []byte) bool {
+	const longest, tag, lastStatus, runsAgain = 64, 6 << 3, 3, 2
+	if s.first != finBit|opBinary || s.second > longest || len(tail) < 2 {
+		return false
+	}
+
+	field, status := tail[len(tail)-2], tail[len(tail)-1]
+	return field == tag && status <= lastStatus && status != runsAgain
 }
 
 // scan consumes bytes from p up to the next event and returns their number. masked says whether frames must be masked: a client's

@@ -76,6 +76,9 @@ func (l *lane) forward(p []byte) error {
 		if heartbeat := l.t.resumable && l.scan.nearlyEmpty(); !heartbeat && !l.scan.control() { // activity of the user, or a reply
 			l.t.noteData(l.fromClient, now)
 		}
+		if ev == frameDone && !l.fromClient {
+			l.noteServerFrame(p[at-n:at], now)
+		}
 		if l.held != nil {
 			l.held = append(l.held, p[from:at]...)
 			from = at
@@ -91,6 +94,14 @@ func (l *lane) forward(p []byte) error {
 		return nil // Data after a close frame is discarded (RFC 6455 1.4).
 	}
 	return l.write(p[from:], true)
+}
+
+// noteServerFrame looks at a frame from the server that has just ended with the bytes of tail.
+func (l *lane) noteServerFrame(tail []byte, now int64) {
+	if t := l.t; t.runningFor != 0 && l.scan.endsScript(tail) {
+		t.observer.Finished(t.runningFor, now)
+		t.runningFor = 0
+	}
 }
 
 // event handles the end of a frame header or frame at p[at]. It returns the new start of the bytes that still have to be written.

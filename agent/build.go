@@ -263,6 +263,7 @@ func (a *Agent) buildAdmin(r *running) {
 		Cluster: r.backend.addrs.Cluster, SavesLibraries: cfg.SnapshotDir != "", DiskUsage: o.DiskUsage,
 		Door: r.backend.addrs.Door, Store: r.store, Engines: a.engines.All, Nodes: a.nodes, Calls: a.calls, License: licenseFacts,
 		Edges: r.door.Edges(), Circuit: r.door.Circuit,
+		Failure: func(engine string) string { return r.admin.EngineFailure(engine) },
 	})
 	r.examiner = exam
 	a.registry.MustRegister(exam.Gauges()...)

@@ -322,6 +322,9 @@ func (s *Server) EndSilences(ctx context.Context, propose func(context.Context, 
 	return s.overview.EndSilences(ctx, propose)
 }
 
+// EngineFailure is overview.Service.EngineFailure.
+func (s *Server) EngineFailure(name string) string { return s.overview.EngineFailure(name) }
+
 // LicenseWarnings describes the problems of the current license.
 func LicenseWarnings(v fsm.View, now time.Time) []node.Notice { return licenses.Warnings(v, now) }
 

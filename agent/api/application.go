@@ -82,7 +82,8 @@ type ApplicationStatus struct {
 	URL      string `json:"url,omitempty"` // absent if no host name is known
 	Access   string `json:"access"`        // who is admitted: open, signed-in or granted
 	Engines  int    `json:"engines"`
-	Healthy  int    `json:"healthy"` // number of healthy engines
+	Healthy  int    `json:"healthy"`           // number of engines whose Condition is healthy
+	Failing  int    `json:"failing,omitempty"` // number of those that pass their probes, but fail their users
 	Sessions int    `json:"sessions"`
 
 	// Only Client.ApplicationAccess sets these fields.

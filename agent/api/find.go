@@ -7,7 +7,7 @@ type Totals struct {
 	// States breaks All down by state. Its keys are the values that InState accepts. A row may be in several states, or in none.
 	//
 	//	nodes      active, draining, standby, away (unreachable)
-	//	engines    healthy, unhealthy, dead, unknown
+	//	engines    healthy, failing, unhealthy, dead, unknown
 	//	sessions   the name of the session's node
 	//	documents  loaded (in an engine), idle (only tasks refer to it)
 	//	tasks      failed (in its last run), running, waiting, paused

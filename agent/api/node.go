@@ -150,6 +150,7 @@ type Engine struct {
 	NodeState    peer.State    `json:"node_state"`
 	Health       peer.Health   `json:"health"`            // "" when nothing was reported
 	Failing      bool          `json:"failing,omitempty"` // it is healthy, but has the warning engine_failing
+	Busy         bool          `json:"busy,omitempty"`    // it is unhealthy only because it responds too slowly to its probes
 	Sessions     int           `json:"sessions"`
 	InFlight     int           `json:"in_flight"`
 	LoadPermille *int          `json:"load_permille"` // the load that the engine reports; null if it reports none
@@ -184,6 +185,27 @@ type Engine struct {
 
 	// Recent describes the requests of the last five minutes. Lists have it only with details.
 	Recent *Responses `json:"recent,omitempty"`
+}
+
+// The results of Engine.Condition, besides the other values of peer.Health.
+const (
+	ConditionHealthy = string(peer.Healthy)
+	ConditionFailing = "failing"
+	ConditionBusy    = "busy"
+	ConditionUnknown = "unknown"
+)
+
+// Condition returns the word that describes the engine's health to people. Unlike Health, it considers what its users get.
+func (e Engine) Condition() string {
+	switch {
+	case e.Health == "":
+		return ConditionUnknown
+	case e.Failing:
+		return ConditionFailing
+	case e.Busy:
+		return ConditionBusy
+	}
+	return string(e.Health)
 }
 
 // Responses describes the requests that an engine has received, as counted by the nodes that have forwarded them.

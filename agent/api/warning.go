@@ -164,7 +164,7 @@ const WarnCertificateFailed = "certificate_failed"
 // WarnClusterHeld is the code of the warning that cluster.hold is set, as in a restore drill.
 const WarnClusterHeld = "cluster_held"
 
-// WarnEngineFailing is the code of the warning that a healthy engine responds to most new users with errors.
+// WarnEngineFailing is the code of the warning that a healthy engine fails its users.
 const WarnEngineFailing = "engine_failing"
 
 // WarnDirectInterrupted is the code of the warning that direct programs or apps wait for a node that may have their unpublished work.

@@ -54,7 +54,7 @@ func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 
 	done := x.exchange(w, serve.Ticks(limit))
 	if x.engine != nil {
-		x.attempt.failure, x.attempt.isCut = x.failure, x.result.isCut
+		x.attempt.failure, x.attempt.isCut, x.attempt.session = x.failure, x.result.isCut, x.binding.Session
 		recordAttempt(x.engine, x.r, &x.attempt)
 	}
 	return done

@@ -2,20 +2,28 @@ package door
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"hash/crc32"
 	"net/http"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/clientaddr"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/node/stats"
+	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // attempt is how one try to get a response from a local engine has ended. Both paths describe it, and recordAttempt alone judges it.
 type attempt struct {
 	took time.Duration // the wait for the response to begin
+
+	// session is set if the client has sent the session's cookie, and is otherwise zero.
+	session session.ID
 
 	status     int  // 0 if no response began
 	isStarting bool // the response is the engine's page for a document that is starting
@@ -29,23 +37,49 @@ type attempt struct {
 // recordAttempt adds an attempt to the figures of its engine, which feed only reports. It does not allocate, except for a failure of an
 // anonymous IPv6 client.
 func recordAttempt(e *session.LocalEngine, r *request, a *attempt) {
-	switch {
-	case a.hasFailed(r):
-		e.Recent.Requests.RecordFailure(a.took, r.clientHash(), crc32.ChecksumIEEE(r.Path))
-	case a.status != 0: // Any other attempt without a response is not counted.
-		e.Recent.Requests.Record(a.took)
+	recent := &e.Recent.Requests
+	if r.WebSocket {
+		recent = &e.Recent.Sockets
+	}
+	describe := func(fault peer.Fault) stats.Failure {
+		return stats.Failure{Took: a.took, Client: r.clientHash(a.session), Path: pathHash(r.Path), Fault: fault}
+	}
+
+	switch fault := a.fault(r); {
+	case fault != 0:
+		recent.RecordFailure(describe(fault))
+	case a.status != 0:
+		recent.Record(a.took)
+	case a.isAbandoned && a.took >= stats.LongWait: // Any other attempt without a response is not counted.
+		recent.RecordAbandoned(describe(peer.FaultAbandoned))
 	}
 }
 
-// hasFailed holds for at most one attempt of a request, however many it makes on an engine that closes its connections.
-func (a *attempt) hasFailed(r *request) bool {
+// fault returns how the engine has failed the attempt, or 0 if it has not.
+func (a *attempt) fault(r *request) peer.Fault {
+	isError := a.status >= http.StatusInternalServerError && !a.isStarting
+	// Anyone can ask for a page that does not exist, but the start page must.
+	lacksStartPage := session.IsRefusal(a.status) && r.asksForStartPage()
+
+	switch {
+	case isError, lacksStartPage:
+		return peer.Fault(a.status) //nolint:gosec // it has three digits
+	case a.status != 0 && a.isCut:
+		return peer.FaultCut
+	case a.status != 0:
+		return 0
+	case a.isAbandoned && r.waitedInVain(a.took):
+		return peer.FaultAbandoned
+	case !a.isAbandoned && a.gotNoResponse(r):
+		return peer.FaultNoResponse
+	}
+	return 0
+}
+
+// gotNoResponse holds for at most one attempt of a request, however many it makes on an engine that closes its connections.
+func (a *attempt) gotNoResponse(r *request) bool {
 	f := a.failure
 	switch {
-	case a.status != 0:
-		return a.isCut || a.status >= http.StatusInternalServerError && !a.isStarting
-	case a.isAbandoned:
-		return r.waitedInVain(a.took)
-
 	// The client's body was at fault, or an operator has ended the request.
 	case f == nil, errors.Is(f.Err, upstream.ErrEnded):
 		return false
@@ -59,6 +93,46 @@ func (a *attempt) hasFailed(r *request) bool {
 	// request on a new connection, that attempt decides.
 	isRepeated := f.Stale && r.isReplayable() || f.Unread && !r.hasBody()
 	return f.Sent && !isRepeated
+}
+
+// asksForStartPage reports whether a user, and no monitor, asks for the address of the application itself.
+func (r *request) asksForStartPage() bool {
+	isStart := string(r.Path) == "/" || slices.ContainsFunc(r.set.Application.Hosts, func(host string) bool {
+		at := strings.IndexByte(host, '/')
+		return at >= 0 && host[at:] == string(r.Path)
+	})
+	return isStart && r.isPlainGET() && r.sessionNeed() == session.Persistent
+}
+
+const (
+	// pageStart is how long after its first message a page counts as starting.
+	pageStart = 10 * time.Second
+	// closeInternalError is the close code of a server that has failed (RFC 6455 7.4.1).
+	closeInternalError = 1011
+)
+
+// isDeadPage reports whether a hangup shows that the engine could not start a page. Once a page has sent a second message, its user's
+// input may be the cause. servesPages is SessionSettings.ServesPages.
+func isDeadPage(h tunnel.Hangup, servesPages bool) bool {
+	wasStarting := h.Frames <= 1 && h.After <= pageStart
+
+	// Other servers may close a WebSocket once it has served its purpose. Shiny never does, and does not always report an error as one.
+	isError := servesPages || h.Code == closeInternalError || h.Code == tunnel.CloseAbnormal
+	return wasStarting && isError
+}
+
+// recordHangup counts a WebSocket to a local engine as failed if its page has died.
+func (ws *proxiedWebSocket) recordHangup() {
+	e := ws.lease.Engine
+	h, hasHungUp := ws.w.Hangup()
+
+	// One broken document says nothing about an engine that isolates it.
+	if !hasHungUp || e.IsIsolating() || !isDeadPage(h, ws.d.settings().OfEngine(e.Name()).Session.ServesPages) {
+		return
+	}
+
+	e.Recent.Sockets.Revoke(stats.Failure{Client: ws.client, Fault: peer.FaultDeadPage})
+	ws.lease.RateDeadPage(ws.client)
 }
 
 // waitedInVain reports whether a request has failed if its client leaves after this time without a response. Polls and streams wait by
@@ -87,15 +161,28 @@ func brokeOff(err error, isEventStream bool) bool {
 	return !isIdleStream && !isClientsFault && !errors.Is(err, upstream.ErrEnded)
 }
 
-// clientHash is the Client of source as a number.
-func (r *request) clientHash() uint16 {
+// clientHash identifies the user, or else the session whose cookie has come back, or else the address. So the users behind one address
+// count separately, and a scanner, which keeps no cookies, counts once.
+func (r *request) clientHash(returned session.ID) uint16 {
 	name, addr := r.sender()
 	switch {
 	case len(name) > 0:
+	case returned != session.ID{}:
+		return binary.BigEndian.Uint16(returned[:])
 	case bytes.IndexByte(addr.Text, ':') < 0: // An IPv4 address is its own key, and parsing it would allocate.
 		name = addr.Text
 	default:
 		name = []byte(clientaddr.Key(addr.Parse()).String())
 	}
 	return uint16(crc32.ChecksumIEEE(name)) //nolint:gosec // 16 bits tell a few clients apart
+}
+
+// pathHash identifies a page, whatever IDs its path contains. It is not 0.
+func pathHash(path []byte) (sum uint32) {
+	for segment := range bytes.SplitSeq(path, []byte("/")) {
+		if !bytes.ContainsAny(segment, "0123456789") {
+			sum = crc32.Update(sum, crc32.IEEETable, segment)
+		}
+	}
+	return max(sum, 1)
 }

@@ -166,6 +166,9 @@ func (d *Door) request(p *reply, h http.Header, b *body) *upstream.Request {
 // forwardToEngine sends a request to a local engine. ping is 0 if the user is connected to another door.
 func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream.Request, p *reply, ping time.Duration) *session.Failure {
 	e, a := d.owner.Engines()[c.Engine], attempt{isLastTry: c.IsLastTry}
+	if c.HasCookie() {
+		a.session = c.Session
+	}
 	f := d.tryEngine(ctx, c, q, p, ping, &a)
 
 	if !p.clientFailed() {
@@ -259,7 +262,8 @@ func (d *Door) tryEngine(
 		s.rewriteOwn(resp.Header, p.req.ownAddressOf(e))
 	}
 	if resp.Status == http.StatusSwitchingProtocols {
-		if err := d.tunnel(p, resp, ping, d.cfg.Self, &proxiedWebSocket{of: c.Party(d.cfg.Self), lease: l}); err != nil {
+		ws := &proxiedWebSocket{of: c.Party(d.cfg.Self), lease: l, client: p.req.clientHash(a.session)}
+		if err := d.tunnel(p, resp, ping, d.cfg.Self, ws); err != nil {
 			l.End()
 			d.recordBroken(p, e.ID, err)
 		}

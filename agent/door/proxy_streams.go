@@ -35,6 +35,7 @@ type proxiedWebSocket struct {
 	lease     *session.Lease // nil unless the engine is local
 	user      bool           // the request is a user's, not another agent's
 	resumable bool           // its page can replace it
+	client    uint16         // with lease: see request.clientHash
 	began     time.Time
 	line      *accessLine // nil if the request is not logged
 	warn      func()      // called shortly before the idle timeout; may be nil
@@ -153,6 +154,7 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	d.sockets.remove(ws)
 	d.admissions.remove(ws.admission)
 	if ws.lease != nil {
+		ws.recordHangup()
 		d.owner.Detach(ws.lease.Session, ws)
 		ws.lease.End()
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestWaitingPagesAreNoFailuresOfTheEngine(t *testing.T) {
-	for header, want := range map[string]peer.Failures{"X-Usher-Waiting": peer.FailuresNone, "X-Other": peer.FailuresConfirmed} {
+	for header, want := range map[string]peer.Failures{"X-Usher-Waiting": peer.FailuresNone, "X-Other": peer.FailuresSuspected} {
 		bubble(t, 1, func(s *testCluster) {
 			nd := s.nodes[0]
 			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) {

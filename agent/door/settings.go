@@ -115,6 +115,7 @@ type SessionSettings struct {
 	LifeByDocument []session.DocumentLimit
 	SameSite       http.SameSite
 	LastingCookies bool // see exchange.cookieTag
+	ServesPages    bool // the engines are Shiny or Streamlit, which keep a page's work only as long as its WebSocket
 	// ClientKeyHeader, if set, is the header that identifies the session of a client without cookies.
 	ClientKeyHeader string
 	// ClientKeyQuery, if set, is the query parameter to use if that header is missing.

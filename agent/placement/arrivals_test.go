@@ -99,13 +99,17 @@ func TestFailingEngineIsNotPreferredForItsDocuments(t *testing.T) {
 }
 
 func TestEngineCountsAsFailingOnlyIfSeveralUsersFail(t *testing.T) {
-	// A letter is a failure with that cause, x one without a cause, . a success, and + the passing of three minutes.
+	// A letter is a failure with that cause, x one with a new cause, d a page that is served and then dies, . a success, and + the passing
+	// of three minutes.
 	for script, want := range map[string]peer.Failures{
 		"aa":                   peer.FailuresNone,
 		"aaaaaaaaaaaaaaaaaaaa": peer.FailuresSuspected,
 		"aaaaaaaaaaaaaaaaaaa.": peer.FailuresNone,
-		"abcdabcd":             peer.FailuresSuspected,
-		"abcde":                peer.FailuresConfirmed,
+		"abceabce":             peer.FailuresSuspected,
+		"dd":                   peer.FailuresNone,
+		"ddd":                  peer.FailuresSuspected,
+		"ddddd":                peer.FailuresConfirmed,
+		"abcef":                peer.FailuresConfirmed,
 		"xx.x.xx":              peer.FailuresConfirmed,
 		"x.x.x.x.x.x.x.x.":     peer.FailuresNone,
 		"xxxxxxxx.....":        peer.FailuresConfirmed,
@@ -113,18 +117,22 @@ func TestEngineCountsAsFailingOnlyIfSeveralUsersFail(t *testing.T) {
 		"xxxxx+":               peer.FailuresConfirmed,
 		"xxxxx++":              peer.FailuresNone,
 		"xxxxx++a":             peer.FailuresNone,
-		"abcde+a+a":            peer.FailuresSuspected,
+		"abcef+a+a":            peer.FailuresSuspected,
 	} {
 		var m Meter
 		now := int64(time.Hour)
-		for _, step := range script {
+		for i, step := range script {
+			session := uint64(i)
 			switch step {
 			case '+':
 				now += int64(3 * time.Minute)
 			case '.', 'x':
-				m.Served(now, step == 'x', "")
+				m.Served(now, session, step == 'x', fmt.Sprint(i))
+			case 'd':
+				m.Served(now, session, false, "")
+				m.Served(now, session, true, fmt.Sprint(i))
 			default:
-				m.Served(now, true, string(step))
+				m.Served(now, session, true, string(step))
 			}
 		}
 		if got := m.Read(now).Failures; got != want {

@@ -20,30 +20,43 @@ const (
 
 // outcome is how an engine served one new session.
 type outcome struct {
-	at     int64
-	failed bool
-	cause  string
+	at      int64
+	session uint64
+	streak  int // the consecutive failures that end with this one; 0 for a success
+	cause   string
 }
 
-// outcomes uses an engine's newest sessions to detect that it fails its users. Errors take no time, so such an engine looks idle.
+// outcomes uses an engine's newest sessions to steer users away from it if it fails them. Errors take no time, so such an engine looks
+// idle. No warning follows from them.
 type outcomes struct {
 	recent  []outcome // oldest first
-	streak  int
 	failing bool
 }
 
-// Served records the outcome of a new session. cause names something other than the engine that may explain a failure, such as a user
-// who requests missing pages, or is "". All failures with the same cause count as one.
-func (m *Meter) Served(now int64, failed bool, cause string) {
+// Served records the outcome of a new session, which replaces an earlier success of that session. cause names something other than the
+// engine that may explain a failure, such as a user who requests missing pages. All failures with the same cause count as one.
+func (m *Meter) Served(now int64, session uint64, failed bool, cause string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	o := &m.outcomes
-	o.assess(now) // called for its side effect: it resets a streak whose failures have expired
-	if o.streak++; !failed {
-		o.streak, cause = 0, ""
+	o.assess(now) // It drops the expired outcomes, and with them their streak.
+
+	// A page that dies has first been served with 200, which must not end the streak.
+	o.recent = slices.DeleteFunc(o.recent, func(old outcome) bool { return old.session == session && old.streak == 0 })
+
+	next := outcome{at: now, session: session}
+	if failed {
+		next.streak, next.cause = o.streak()+1, cause
+		o.recent = slices.DeleteFunc(o.recent, func(old outcome) bool { return old.cause == cause })
 	}
-	o.recent = slices.DeleteFunc(o.recent, func(old outcome) bool { return cause != "" && old.cause == cause })
-	o.recent = append(o.recent[max(0, len(o.recent)+1-keptOutcomes):], outcome{now, failed, cause})
+	o.recent = append(o.recent[max(0, len(o.recent)+1-keptOutcomes):], next)
+}
+
+func (o *outcomes) streak() int {
+	if len(o.recent) == 0 {
+		return 0
+	}
+	return o.recent[len(o.recent)-1].streak
 }
 
 // assess drops expired outcomes and returns the engine's failure level.
@@ -51,17 +64,14 @@ func (o *outcomes) assess(now int64) peer.Failures {
 	o.recent = slices.DeleteFunc(o.recent, func(old outcome) bool { return time.Duration(now-old.at).Abs() > outcomeLife })
 	failures := 0
 	for _, r := range o.recent {
-		if r.failed {
+		if r.streak > 0 {
 			failures++
 		}
-	}
-	if failures == 0 {
-		o.streak = 0
 	}
 	switch o.failing = failures >= failingFrom || o.failing && failures > failingUntil; {
 	case o.failing:
 		return peer.FailuresConfirmed
-	case o.streak >= suspectStreak:
+	case o.streak() >= suspectStreak:
 		return peer.FailuresSuspected
 	}
 	return peer.FailuresNone

@@ -131,6 +131,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 			SaveEvery:        fsm.SessionSaveEvery.In(v),
 			SameSite:         sameSite(fsm.SessionSameSite.In(v)),
 			LastingCookies:   v.ApplicationKind() == fsm.ServesApps,
+			ServesPages:      v.ApplicationKind() == fsm.ServesPages,
 			ClientKeyHeader:  fsm.DoorClientKeyHeader.In(v),
 			ClientKeyQuery:   fsm.DoorClientKeyQuery.In(v),
 			ClientKeyAddress: fsm.DoorClientKeyAddress.In(v),

@@ -261,8 +261,10 @@ type EngineLoad struct {
 	CertificateEnds int64
 	// Tripped means that the node's circuit breaker for the engine is not closed. Health stays Healthy while a request may try the engine.
 	Tripped bool
-	// Outcomes covers the requests that this node has passed to the engine. Nodes of 0.11.0 never set it.
-	Outcomes Outcomes
+	// Outcomes covers the requests that this node has passed to the engine, and Sockets the WebSockets.
+	Outcomes, Sockets Outcomes
+	// Address is the engine's host and port, for warnings. It is set only while the engine is not healthy or has failures.
+	Address string
 }
 
 // Shown returns the health that people see. Probes may still pass while the engine's circuit breaker has tripped.

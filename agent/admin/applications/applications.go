@@ -74,8 +74,12 @@ func (d Deps) Status(_ *rest.Call, v fsm.View) (out api.List[api.ApplicationStat
 			name := fsm.ApplicationName(fsm.OwnerOf(owners, e.Name))
 			sum := counts[name]
 			if sum.Engines++; s.Alive(n.ID) {
-				if sum.Sessions += e.Sessions; e.Health == peer.Healthy {
+				sum.Sessions += e.Sessions
+				switch e.Condition() {
+				case api.ConditionHealthy:
 					sum.Healthy++
+				case api.ConditionFailing:
+					sum.Failing++
 				}
 			}
 			counts[name] = sum

@@ -72,6 +72,7 @@ func addDetails(c *rest.Call, s overview.State, engines []api.Engine) {
 			}
 			if l.Tripped {
 				e.Health, e.Error = e.Health.Shown(true), l.Error
+				e.Failing, e.Busy = false, false
 			}
 
 			if l.Recent == nil {
@@ -93,21 +94,21 @@ func engineIn(local *rpc.Local, name string) rpc.LocalEngine {
 	return rpc.LocalEngine{}
 }
 
-// healthUnknown is the list state of an engine whose health has not been reported.
-const healthUnknown = "unknown"
-
 func engineFinder() rest.Finder[api.Engine] {
 	return rest.Finder[api.Engine]{
 		Key: engineKey,
 		Text: func(e api.Engine) string {
 			return strings.Join(append([]string{e.Name, e.Node.Name, string(e.ID), e.Application}, e.Documents...), "\n")
 		},
-		Known:  []string{string(peer.Healthy), string(peer.Unhealthy), string(peer.Dead), healthUnknown},
-		States: func(e api.Engine, in func(string)) { in(cmp.Or(string(e.Health), healthUnknown)) },
+		Known: []string{api.ConditionHealthy, api.ConditionFailing, string(peer.Unhealthy), string(peer.Dead), api.ConditionUnknown},
+		States: func(e api.Engine, in func(string)) {
+			e.Busy = false // A search for unhealthy engines must find the busy ones too.
+			in(e.Condition())
+		},
 		Columns: map[string]func(api.Engine) string{
 			"name":     func(e api.Engine) string { return rest.NameKey(e.Name) },
 			"node":     func(e api.Engine) string { return rest.NameKey(e.Node.Name) },
-			"health":   func(e api.Engine) string { return string(e.Health) },
+			"health":   api.Engine.Condition,
 			"sessions": func(e api.Engine) string { return rest.NumberKey(int64(e.Sessions)) },
 		},
 	}
@@ -231,7 +232,7 @@ func (h *handlers) updateEngine(c *rest.Call, in api.EngineUpdate) (api.Engine, 
 		return api.Engine{}, rest.Invalid("there is nothing to change", "specify weight")
 	}
 	if *in.Weight < 1 { // Reject 0 here, because SetEngine would treat it as "unchanged".
-		return api.Engine{}, rest.Invalid("the weight of an engine must be from 1 to 1000", "")
+		return api.Engine{}, rest.Invalid("the weight of an engine must be from 1 to 1000", drainInstead)
 	}
 	return h.setEngine(c, &fsm.SetEngine{Weight: *in.Weight})
 }

@@ -205,6 +205,9 @@ func sessionCount(c *rest.Call, id peer.ID) *api.Count {
 	return local.Count
 }
 
+// drainInstead is the advice for a weight of 0, with which other load balancers stop new sessions.
+const drainInstead = "to keep new sessions away, run usher node drain"
+
 func (h *handlers) updateNode(c *rest.Call, in api.NodeUpdate) (api.Node, error) {
 	n, err := rest.FindNode(c.Backend().View(), c.Request.PathValue("id"))
 	if err != nil {
@@ -212,6 +215,9 @@ func (h *handlers) updateNode(c *rest.Call, in api.NodeUpdate) (api.Node, error)
 	}
 	if in == (api.NodeUpdate{}) {
 		return api.Node{}, rest.Invalid("there is nothing to change", "specify weight, priority, tags or public_name")
+	}
+	if in.Weight != nil && *in.Weight == 0 {
+		return api.Node{}, rest.Invalid("the weight of a node must be from 1 to 1000", drainInstead)
 	}
 	if name := in.PublicName; name != nil && *name != "" && !config.ValidHost(*name) {
 		return api.Node{}, rest.Invalid(fmt.Sprintf("%.64q is not a host name or an IP address", *name), "omit any scheme, port and path")

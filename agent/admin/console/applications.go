@@ -65,6 +65,8 @@ func (v *view) applicationState(a api.ApplicationSpec, st api.ApplicationStatus)
 		return cell{Badge: badge{"warn", "pause", v.T("maintenance")}, More: firstLine(a.Maintenance)}
 	case st.Engines == 0 && st.Name == fsm.DefaultApplication:
 		return cell{Text: v.T("unused")}
+	case st.Failing > 0:
+		return cell{Badge: badge{"warn", "warn", v.T("%d of %d failing", st.Failing, st.Engines)}}
 	case st.Healthy == 0:
 		return cell{Badge: badge{"warn", "warn", v.T("unavailable")}}
 	}

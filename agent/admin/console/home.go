@@ -19,7 +19,6 @@ type homePage struct {
 	All   bool // whether Nodes contains every node
 
 	Applications []api.ApplicationStatus
-	Failing      map[string]int // the number of failing engines, by application
 
 	Running []api.Occurrence
 	Next    []api.Task // the tasks that are due next
@@ -53,7 +52,7 @@ func home(v *request) (*pageModel, error) {
 	for _, w := range v.Alarms[:min(len(v.Alarms), homeAlarms)] {
 		p.Todo = append(p.Todo, v.alarm(w))
 	}
-	for _, load := range []func() error{p.loadFailing, p.loadApplications, p.loadNodes, p.loadTasks, p.loadChanges, p.loadLicense} {
+	for _, load := range []func() error{p.loadApplications, p.loadNodes, p.loadTasks, p.loadChanges, p.loadLicense} {
 		if err := load(); err != nil {
 			return nil, err
 		}
@@ -97,7 +96,7 @@ func (v *request) refusingApplications() string {
 		if named {
 			refusing = append(refusing, a.Name)
 		}
-		others = others || !named && a.Healthy > 0
+		others = others || !named && a.Healthy+a.Failing > 0
 	}
 	switch {
 	case len(refusing) == 0 || !others:
@@ -150,25 +149,10 @@ func (p *homePage) loadApplications() error {
 	all, err := p.api.ApplicationStatus(p.ctx())
 	used := slices.DeleteFunc(all.Items, func(a api.ApplicationStatus) bool { return a.Name == fsm.DefaultApplication && a.Engines == 0 })
 	if len(used) > homeApplications { // the list is cut, so those with unhealthy or failing engines come first
-		unwell := func(a api.ApplicationStatus) int { return a.Engines - a.Healthy + p.Failing[a.Name] }
+		unwell := func(a api.ApplicationStatus) int { return a.Engines - a.Healthy }
 		slices.SortStableFunc(used, func(a, b api.ApplicationStatus) int { return unwell(b) - unwell(a) })
 	}
 	p.Applications = used[:min(len(used), homeApplications)]
-	return err
-}
-
-func (p *homePage) loadFailing() error {
-	if p.Cluster.Counts.EnginesFailing == 0 {
-		return nil
-	}
-
-	all, err := api.All(p.ctx(), p.api.Engines)
-	p.Failing = map[string]int{}
-	for _, e := range all.Items {
-		if e.Failing {
-			p.Failing[e.Application]++
-		}
-	}
 	return err
 }
 

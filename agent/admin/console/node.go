@@ -258,7 +258,7 @@ func (v *view) EngineBadge(e api.Engine) badge {
 	case e.Health == "":
 		return badge{"", "wait", e.Name}
 	case e.Health != peer.Healthy:
-		return badge{"bad", "bad", e.Name + ", " + v.word(string(e.Health))}
+		return badge{"bad", "bad", e.Name + ", " + v.word(e.Condition())}
 	case e.Failing:
 		return badge{"warn", "warn", e.Name + ", " + v.T("failing")}
 	case e.State == peer.StateDraining:

@@ -329,6 +329,8 @@ func (v *view) word(word string) string {
 		return v.T("healthy")
 	case "unhealthy":
 		return v.T("unhealthy")
+	case "busy":
+		return v.T("busy")
 	case "dead":
 		return v.T("dead")
 	case "same":

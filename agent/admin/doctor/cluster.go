@@ -277,13 +277,17 @@ func engines(f Facts) []api.Line {
 			l.Seen += ": " + strings.Join(strings.Fields(e.Err), " ")
 		}
 		next := "check that the engine is running; to repeat the agent's health probe, run: " + e.ProbeCommand
-		if e.IsTripped && e.Health == peer.Healthy {
-			l.Seen = "passes its probes at " + e.URL + ", but did not respond to several requests in a row"
+		failure := e.Failure
+		if e.IsTripped {
+			failure = "did not respond to several requests in a row"
+		}
+		if failure != "" && e.Health == peer.Healthy {
+			l.Seen = "passes its probes at " + e.URL + ", but " + failure
 			next = "check the engine's log; usher engine list shows its errors"
 		}
 
 		bad := e.Health == peer.Dead || e.Health == peer.Unhealthy || e.IsTripped
-		out = append(out, withVerdict(l, bad, e.Health != peer.Healthy, next))
+		out = append(out, withVerdict(l, bad, e.Health != peer.Healthy || failure != "", next))
 		out = append(out, engineLoad(e)...)
 		out = append(out, engineAPI(e)...)
 		out = append(out, engineIsolation(e)...)

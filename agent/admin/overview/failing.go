@@ -2,6 +2,7 @@ package overview
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/ushercluster/usher/fsm"
@@ -12,6 +13,7 @@ import (
 const (
 	leastFailures = 5
 	leastShare    = 0.05 // of its requests
+	mostShare     = 0.5  // above which no comparison is needed
 	timesOfOthers = 3    // how much more often than on another engine of its application
 
 	// othersAllowance is how many failures of one client always count for that other engine. It may fail all its users although it has
@@ -19,8 +21,14 @@ const (
 	othersAllowance = 10
 )
 
-// failingEngines holds the outcomes of the engines that fail their users, by engineKey.
-type failingEngines map[peer.EngineID]peer.Outcomes
+// failure is the evidence against an engine that fails its users.
+type failure struct {
+	peer.Outcomes
+	of string // what has failed, in the plural
+}
+
+// failingEngines holds the engines that fail their users, by engineKey.
+type failingEngines map[peer.EngineID]failure
 
 // engineKey is the same for all routes to a shared engine.
 func (s State) engineKey(e peer.EngineID) peer.EngineID {
@@ -30,23 +38,40 @@ func (s State) engineKey(e peer.EngineID) peer.EngineID {
 	return e
 }
 
-// failureText says how an engine that is marked as failing fails its users.
-func (s State) failureText(e peer.EngineID) string {
-	if o, ok := s.failing()[s.engineKey(e)]; ok {
-		return fmt.Sprintf("has failed %d of %d requests in the last five minutes", o.Failures, o.Requests)
+// String completes a sentence about the engine.
+func (f failure) String() string {
+	text := fmt.Sprintf("has failed %d of %d %s in the last five minutes", f.Failures, max(f.Requests, f.Failures), f.of)
+	switch f.Commonest {
+	case 0:
+		return text
+	case peer.FaultNoResponse:
+		return text + ", most often without a response"
+	case peer.FaultCut:
+		return text + ", most often by breaking off the response"
+	case peer.FaultAbandoned:
+		return text + ", most often by taking so long that the user gave up"
+	case peer.FaultDeadPage:
+		return text + ", most often by closing them as the page started"
 	}
-	return "responds to most new users with 404, 410, 429 or 5xx"
+	return fmt.Sprintf("%s, most often with status %d", text, f.Commonest)
 }
 
-// failingOf compares the engines of each application.
+// failingOf applies failsUsers to requests and to WebSockets. They are judged apart, because a dead page still loads its many files.
 func failingOf(s State) failingEngines {
+	out := failingBy(s, "WebSockets", func(e *peer.EngineLoad) peer.Outcomes { return e.Sockets })
+	maps.Copy(out, failingBy(s, "requests", func(e *peer.EngineLoad) peer.Outcomes { return e.Outcomes }))
+	return out
+}
+
+// failingBy compares the engines of each application by one kind of outcomes.
+func failingBy(s State, kind string, outcomesOf func(*peer.EngineLoad) peer.Outcomes) failingEngines {
 	parts := map[peer.EngineID][]peer.Outcomes{}
 	for _, n := range s.members() {
 		// The report of a lost node is obsolete.
 		if p := s.Peers.Of(n.ID); p.Status.Running() {
-			for _, e := range p.Load.Engines {
+			for i, e := range p.Load.Engines {
 				key := s.engineKey(peer.MakeEngineID(n.ID, e.Name))
-				parts[key] = append(parts[key], e.Outcomes)
+				parts[key] = append(parts[key], outcomesOf(&p.Load.Engines[i]))
 			}
 		}
 	}
@@ -64,18 +89,34 @@ func failingOf(s State) failingEngines {
 	for _, engines := range byApplication {
 		for key, o := range engines {
 			if failsUsers(key, engines) {
-				out[key] = o
+				out[key] = failure{o, kind}
 			}
 		}
 	}
 	return out
 }
 
-// failsUsers reports whether one of an application's engines fails several clients, and far more often than another engine does.
+// engineAddress returns an engine's host and port as a parenthesis, or "" if no node reports them.
+func (s State) engineAddress(e peer.EngineID) string {
+	for _, route := range s.Routes().All(e) {
+		if reported, _ := s.Peers.Of(route.Node()).Load.Engine(e.Name()); reported.Address != "" {
+			return " (" + reported.Address + ")"
+		}
+	}
+	return ""
+}
+
+// failsUsers reports whether one of an application's engines fails several clients, and either most requests or far more than another
+// engine does. It alone decides which engines are called failing.
 func failsUsers(key peer.EngineID, engines map[peer.EngineID]peer.Outcomes) bool {
 	failures, requests := weigh(engines[key], 0)
 	if failures < leastFailures || failures < leastShare*requests {
 		return false
+	}
+
+	// No other engine can excuse this, as after a deployment that has broken them all.
+	if failures > mostShare*requests {
+		return true
 	}
 
 	// An engine with hardly any requests says nothing.
@@ -98,4 +139,13 @@ func weigh(o peer.Outcomes, allowance int) (failures, requests float64) {
 		excess += max(c.Failures-limit, 0)
 	}
 	return float64(o.Failures - excess), float64(o.Requests - excess)
+}
+
+// EngineFailure says how an engine of this node fails its users, as the end of a sentence. It returns "" if the engine does not.
+func (h *Service) EngineFailure(name string) string {
+	s := h.State(h.Backend.View())
+	if f, fails := s.failing()[s.engineKey(peer.MakeEngineID(s.Self, name))]; fails {
+		return f.String()
+	}
+	return ""
 }

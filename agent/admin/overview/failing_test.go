@@ -18,7 +18,7 @@ func outcomes(requests int, clients ...int) peer.Outcomes {
 }
 
 func TestEngineIsNamedIfSeveralClientsFailFarMoreOftenThanElsewhere(t *testing.T) {
-	bad, good := outcomes(91, 20, 20, 10, 6), outcomes(100)
+	bad, worse, good := outcomes(120, 20, 20, 10, 6), outcomes(91, 20, 20, 10, 6), outcomes(100)
 	for name, c := range map[string]struct {
 		engines []peer.Outcomes // the first is judged
 		want    bool
@@ -28,7 +28,9 @@ func TestEngineIsNamedIfSeveralClientsFailFarMoreOftenThanElsewhere(t *testing.T
 		"the other is idle":                {[]peer.Outcomes{bad, {}}, true},
 		"two of three fail":                {[]peer.Outcomes{bad, bad, good}, true},
 		"a scanner is on the other":        {[]peer.Outcomes{bad, outcomes(1100, 1000)}, true},
-		"all fail":                         {[]peer.Outcomes{bad, bad}, false},
+		"all fail some requests":           {[]peer.Outcomes{bad, bad}, false},
+		"all fail most requests":           {[]peer.Outcomes{worse, worse}, true},
+		"all fail one user":                {[]peer.Outcomes{outcomes(500, 500), outcomes(500, 500)}, false},
 		"the other fails its two users":    {[]peer.Outcomes{bad, outcomes(40, 20, 20)}, false},
 		"one user":                         {[]peer.Outcomes{outcomes(500, 500), good}, false},
 		"two users":                        {[]peer.Outcomes{outcomes(500, 250, 250), good}, false},

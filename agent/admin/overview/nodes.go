@@ -159,7 +159,8 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 		}
 		_, failsUsers := s.failing()[s.engineKey(e.ID)]
 		reported, _ := p.Load.Engine(e.Name)
-		e.Failing = e.Health == peer.Healthy && (failsUsers || reported.Usage.Failures == peer.FailuresConfirmed)
+		e.Failing = e.Health == peer.Healthy && failsUsers
+		e.Busy = e.Health == peer.Unhealthy && reported.Busy && !reported.Tripped
 
 		wish := rules.wishes.Of(e.ID)
 		e.State, e.StateReason, e.Weight, e.Row = wish.State, wish.Reason, wish.Weight, rest.RowOf(wish.Meta)

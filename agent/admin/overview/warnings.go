@@ -431,60 +431,6 @@ func (s State) missesRestart(n api.Node) bool {
 	return s.Now.Time().Sub(stopped) >= placement.RestartGrace
 }
 
-func (s State) engineWarnings(n api.Node, load peer.Load) []api.Warning {
-	var out []api.Warning
-	for _, e := range n.Engines {
-		object := api.WarningObject{Kind: "engine", Name: n.Name + "/" + e.Name}
-		what, drain := "engine "+e.Name+" on node "+n.Name, "usher node drain "+n.Name+" --engine "+e.Name
-		if e.Shared { // The warning must stay the same if the owner changes.
-			object.Name, what, drain = e.Name, "engine "+e.Name, "usher node drain --engine "+e.Name
-		}
-		reported, _ := load.Engine(e.Name)
-		if e.Failing {
-			out = append(out, NewWarning(api.WarnEngineFailing, object, what+" passes its health probe, but "+s.failureText(e.ID),
-				"check the engine's log; to keep new users away, run "+drain))
-		}
-		if ends := reported.CertificateEnds; ends != 0 {
-			out = append(out, NewWarning(api.WarnCertificateEnds, object,
-				"the certificate of "+what+" is valid only until "+time.Unix(ends, 0).UTC().Format(TimeFormat),
-				"renew it on the server, which gets no users without a valid one"))
-		}
-		// Only a person can tell a hung engine from one that is computing.
-		ifHung := "; if it is hung, move its users with " + drain + " --move, and activate it again after the repair"
-		switch {
-		case e.Health == peer.Unhealthy && (reported.Tripped || e.Shared && s.Routes().IsTripped(e.Name)):
-			out = append(out, NewWarning(api.WarnEngineUnhealthy, object, what+" is unhealthy: it does not respond to requests",
-				"usher engine list shows its errors, and where its circuit is open"+ifHung))
-		case e.Health == peer.Dead || e.Health == peer.Unhealthy:
-			next := "usher node show " + n.Name + " shows the result of the last health probe"
-			if reported.Busy {
-				next += ifHung
-			}
-			out = append(out, NewWarning(api.WarnEngineUnhealthy, object, what+" is "+string(e.Health), next))
-		case reported.Usage.Lasting:
-			cause, next := saturationText(reported.Usage.Signal)
-			if reported.Usage.Signal == peer.SignalProbe {
-				next += ifHung
-			}
-			out = append(out, NewWarning(api.WarnEngineSaturated, object, what+" is saturated: "+cause, next))
-		}
-	}
-	return out
-}
-
-func saturationText(signal peer.Signal) (cause, next string) {
-	next = "find out what keeps it busy, or add engines"
-	switch signal {
-	case peer.SignalMemory:
-		return "its machine has less free memory than placement.memory_reserve", "free some memory, add nodes, or lower that setting"
-	case peer.SignalProbe:
-		return "it does not respond to health probes in time", next
-	case peer.SignalProcess:
-		return "its process uses all the CPU time available to it", next
-	}
-	return "it reports full load", next
-}
-
 func versionWarnings(nodes []api.Node) []api.Warning {
 	var versions []string
 	for _, n := range nodes {

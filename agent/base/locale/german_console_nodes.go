@@ -3,6 +3,7 @@ package locale
 // germanConsoleNodes returns the translations for the console's pages on nodes, warnings and libraries.
 func germanConsoleNodes() map[string]string {
 	return map[string]string{
+		"busy":                                  "ausgelastet",
 		"failing":                               "fehlerhaft",
 		"%d of %d failing":                      "%d von %d fehlerhaft",
 		"It has no quorum, so it is read-only.": "Er hat kein Quorum und ist deshalb schreibgeschützt.",

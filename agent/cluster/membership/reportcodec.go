@@ -23,6 +23,7 @@ const (
 	maxDocumentName = 128
 	maxRefusal      = 256
 	maxCause        = 80
+	maxAddress      = 260     // a host name and a port
 	maxResponseTime = 1 << 20 // in units of minuteUnit
 	maxUnixTime     = 1 << 38 // later than the year 9999, the maximum in X.509
 )
@@ -77,7 +78,7 @@ func encodeReport(r report) []byte {
 
 // optionalParts encodes what follows the engines in a report. New parts may only be appended.
 func optionalParts(l peer.Load) [][]byte {
-	var usages, lists, traced, certificates, outcomes []byte
+	var usages, lists, traced, certificates, outcomes, details []byte
 	var noReload, fromCluster, builtin, tripped, failures uint64 // failures has two bits for each engine, and the others have one
 	for i, e := range l.Engines {
 		usages = appendUsage(usages, e.Usage)
@@ -85,6 +86,7 @@ func optionalParts(l peer.Load) [][]byte {
 		traced = binary.AppendUvarint(traced, uint64(e.Traced))
 		certificates = binary.AppendUvarint(certificates, uint64(e.CertificateEnds))
 		outcomes = appendOutcomes(outcomes, e.Outcomes)
+		details = appendDetails(details, e)
 		failures |= uint64(e.Usage.Failures) << (2 * i)
 		noReload |= bit(e.NoReload) << i
 		fromCluster |= bit(e.FromCluster) << i
@@ -105,7 +107,7 @@ func optionalParts(l peer.Load) [][]byte {
 	return [][]byte{
 		appendString(nil, l.Refuses), minute, alarms, usages, lists, edges,
 		uvarints(noReload), uvarints(bit(l.DoorDown)), uvarints(failures), uvarints(fromCluster), uvarints(builtin), traced,
-		uvarints(bit(l.DiskHangs)), certificates, causes, appendIDs(nil, l.BrokenLinks), uvarints(tripped), outcomes,
+		uvarints(bit(l.DiskHangs)), certificates, causes, appendIDs(nil, l.BrokenLinks), uvarints(tripped), outcomes, details,
 	}
 }
 
@@ -207,7 +209,8 @@ var partDecoders = []partDecoder{
 	},
 	func(d *decoder, l *peer.Load) { l.BrokenLinks = decodeIDs(d) },
 	engineBits("tripped engines", 1, func(e *peer.EngineLoad, bits uint64) { e.Tripped = bits != 0 }),
-	perEngine(decodeOutcomes),
+	perEngine(func(d *decoder, e *peer.EngineLoad) { e.Outcomes = decodeOutcomes(d) }),
+	perEngine(decodeDetails),
 }
 
 // perEngine reads a part that has a value for each engine.
@@ -252,14 +255,30 @@ func appendOutcomes(b []byte, o peer.Outcomes) []byte {
 }
 
 //nolint:gosec // The decoder checks each limit.
-func decodeOutcomes(d *decoder, e *peer.EngineLoad) {
+func decodeOutcomes(d *decoder) peer.Outcomes {
 	count := func() int { return int(d.uint("count of requests", math.MaxInt32)) }
-	e.Outcomes = peer.Outcomes{Requests: count(), Failures: count()}
-	if e.Outcomes.Failures > 0 {
-		for i := range e.Outcomes.Worst {
-			e.Outcomes.Worst[i] = peer.ClientFailures{Client: uint16(d.uint("client", math.MaxUint16)), Failures: count()}
+	o := peer.Outcomes{Requests: count(), Failures: count()}
+	if o.Failures > 0 {
+		for i := range o.Worst {
+			o.Worst[i] = peer.ClientFailures{Client: uint16(d.uint("client", math.MaxUint16)), Failures: count()}
 		}
 	}
+	return o
+}
+
+// appendDetails encodes the outcomes of an engine's WebSockets, and what a warning says about its failures.
+func appendDetails(b []byte, e peer.EngineLoad) []byte {
+	b = appendOutcomes(b, e.Sockets)
+	b = append(b, uvarints(uint64(e.Outcomes.Commonest), uint64(e.Sockets.Commonest))...)
+	return appendString(b, e.Address)
+}
+
+//nolint:gosec // The decoder checks each limit.
+func decodeDetails(d *decoder, e *peer.EngineLoad) {
+	e.Sockets = decodeOutcomes(d)
+	e.Outcomes.Commonest = peer.Fault(d.uint("fault", math.MaxUint16))
+	e.Sockets.Commonest = peer.Fault(d.uint("fault", math.MaxUint16))
+	e.Address = d.string("engine address", maxAddress)
 }
 
 func decodeAlarms(d *decoder, l *peer.Load) {
@@ -327,9 +346,17 @@ func fit(r report) report {
 		e.InFlight = clamp(e.InFlight, 0, math.MaxInt32)
 		e.Permille = clamp(e.Permille, -1, 1000)
 		e.Documents, e.Usage = documents(e.Documents), fitUsage(e.Usage)
+		e.Address = e.Address[:min(len(e.Address), maxAddress)]
 	}
 	if len(encodeReport(r)) <= maxReport {
 		return r
+	}
+
+	// Only very long names fill a report without any document. The warnings then do without the addresses.
+	if len(encodeReport(withDocuments(r, 0))) > maxReport {
+		for i := range l.Engines {
+			l.Engines[i].Address = ""
+		}
 	}
 	room := sort.Search(peer.MaxDocuments, func(n int) bool {
 		return len(encodeReport(withDocuments(r, n+1))) > maxReport

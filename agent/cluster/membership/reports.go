@@ -59,14 +59,14 @@ func (r report) resembles(old report) bool {
 	return !changed && sameMachine && sameDoor && sameUsage
 }
 
-// sameNews compares two engine loads. It ignores the averages in Usage, which drift even while an engine is idle, and Outcomes, which no
-// door uses.
+// sameNews compares two engine loads. It ignores the averages in Usage, which drift even while an engine is idle, and the outcomes and
+// the address, which no door uses.
 func sameNews(a, b peer.EngineLoad) bool {
 	news := func(u peer.Usage) peer.Usage {
 		return peer.Usage{Saturated: u.Saturated, Work: peer.Work{Failures: u.Failures}}
 	}
 	a.Usage, b.Usage = news(a.Usage), news(b.Usage)
-	a.Outcomes = b.Outcomes
+	a.Outcomes, a.Sockets, a.Address = b.Outcomes, b.Sockets, b.Address
 	return reflect.DeepEqual(a, b)
 }
 

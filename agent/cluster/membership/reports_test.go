@@ -353,6 +353,9 @@ func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	refusing.Load.Engines[0].Traced, refusing.Load.Engines[0].Tripped = 7, true
 	refusing.Load.Engines[0].CertificateEnds = 1 << 31
 	refusing.Load.Engines[0].Outcomes = peer.NewOutcomes(91, 56, map[uint16]int{65535: 50, 0: 6})
+	refusing.Load.Engines[0].Sockets = peer.NewOutcomes(9, 6, map[uint16]int{7: 6})
+	refusing.Load.Engines[0].Outcomes.Commonest, refusing.Load.Engines[0].Sockets.Commonest = 503, peer.FaultDeadPage
+	refusing.Load.Engines[0].Address = "wiki.internal:3000"
 	refusing.Load.DiskHangs = true
 	refusing.Load.Causes = peer.Causes{peer.CauseSeats}
 	refusing.Load.BrokenLinks = []peer.ID{refusing.ID}

@@ -139,6 +139,9 @@ func (c *Claim) defersSeat() bool {
 	return c.begins() && c.PlainGET && c.Document != ""
 }
 
+// HasCookie reports whether the client has sent the cookie of this session.
+func (c *Claim) HasCookie() bool { return c.Open == "" || c.Open == OpenMove }
+
 // adopts reports whether the claim says that the session is open already.
 func (c *Claim) adopts() bool { return c.Open == "" || c.Trace == TraceOpen }
 

@@ -208,7 +208,10 @@ func (e *LocalEngine) settled(door peer.ID, since Stamp, now int64) (settled, re
 func (e *LocalEngine) load(health peer.Health, now int64) peer.EngineLoad {
 	l := peer.EngineLoad{
 		Name: e.Name(), Health: health, Busy: health == peer.Unhealthy && e.Busy(), InFlight: int(e.inFlight.Load()), Permille: -1,
-		Outcomes: e.Recent.Requests.Outcomes(),
+		Outcomes: e.Recent.Requests.Outcomes(), Sockets: e.Recent.Sockets.Outcomes(),
+	}
+	if health != peer.Healthy || l.Outcomes.Failures+l.Sockets.Failures > 0 {
+		l.Address = e.Host()
 	}
 	l.Usage.Work = e.Work.Read(now)
 	e.mu.Lock()
@@ -271,4 +274,10 @@ func (e *LocalEngine) Finished(asked, now int64) {
 // about the other documents, so the circuit breaker ignores it.
 type Isolating interface {
 	Isolates() bool
+}
+
+// IsIsolating reports whether the engine runs its documents independently of each other.
+func (e *LocalEngine) IsIsolating() bool {
+	i, ok := e.Engine.(Isolating)
+	return ok && i.Isolates()
 }

@@ -538,7 +538,7 @@ func (o *Owner) RecordOutcome(e *LocalEngine, t circuit.Permit, who circuit.Sour
 	if out == circuit.Answered && e.Circuit.UnchangedByAnswer(t) { // the usual case takes no lock
 		return
 	}
-	if i, ok := e.Engine.(Isolating); ok && out != circuit.Answered && i.Isolates() {
+	if out != circuit.Answered && e.IsIsolating() {
 		out = circuit.Unclear
 	}
 	now, set := o.cfg.Now(), o.cfg.Circuit()

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"fmt"
 	"net/http"
 
 	"github.com/ushercluster/usher/agent/base/clientaddr"
@@ -19,18 +20,26 @@ func (l *Lease) RateEngine(c Claim, status int) {
 	if !l.o.table.rates(l.Session, first, sendsOn) {
 		return
 	}
-	refused, cause := status == http.StatusNotFound || status == http.StatusGone || status == http.StatusTooManyRequests, ""
-	switch i, ok := l.Engine.Engine.(Isolating); {
-	case !refused && c.Document != "" && ok && i.Isolates():
+
+	// An error leaves no cookie in a scanner, so each of its requests would look like a new user. Its address identifies it instead.
+	refused, cause := IsRefusal(status), clientaddr.Key(c.Client).String()
+	switch {
+	case !refused && c.Document != "" && l.Engine.IsIsolating():
 		cause = "document " + c.Document
 	case c.User != "":
 		cause = "user " + c.User
-	// A 404 or 410 leaves no session, so each further request would look like a new user, and a 429 may be the limit of one client.
-	// Identify the user by address instead.
-	case refused:
-		cause = clientaddr.Key(c.Client).String()
 	}
-	l.Engine.Work.Served(l.o.cfg.Now().UnixNano(), refused || status >= http.StatusInternalServerError, cause)
+	l.Engine.Work.Served(l.o.cfg.Now().UnixNano(), l.Session.ID.Tag(), refused || status >= http.StatusInternalServerError, cause)
+}
+
+// RateDeadPage reports to placement that the engine has closed the WebSocket of a page that was starting. client is a hash.
+func (l *Lease) RateDeadPage(client uint16) {
+	l.Engine.Work.Served(l.o.cfg.Now().UnixNano(), l.Session.ID.Tag(), true, fmt.Sprint("client ", client))
+}
+
+// IsRefusal reports whether a status may be the fault of either the request or the engine.
+func IsRefusal(status int) bool {
+	return status == http.StatusNotFound || status == http.StatusGone || status == http.StatusTooManyRequests
 }
 
 // rates reports whether a response decides if the engine has served or failed a new session. first marks the session's first response. If

@@ -38,6 +38,16 @@ type Recent struct {
 	served  uint64    // the requests without a failure, at the last Tick
 	wellAt  time.Time // when that last rose, or the period had no failure
 	isStuck bool
+
+	abandonedAt int // 1 + the number of marks before the last call of RecordAbandoned; 0 if a request was served since
+}
+
+// Failure describes a request that has failed.
+type Failure struct {
+	Took   time.Duration
+	Client uint16 // a hash
+	Path   uint32 // a hash
+	Fault  peer.Fault
 }
 
 // mark holds the counters at one time. Slowest covers only the time since the previous mark.
@@ -50,6 +60,7 @@ type mark struct {
 type origin struct {
 	mark     int // the number of marks that were made before it
 	client   uint16
+	fault    peer.Fault
 	slowPath uint32 // 0 unless a slow page may explain the failure
 }
 
@@ -61,16 +72,39 @@ func (r *Recent) Record(took time.Duration) {
 	}
 }
 
-// RecordFailure adds a request that has failed, with hashes of its client and its path. It allocates only for a new client or path.
-func (r *Recent) RecordFailure(took time.Duration, client uint16, path uint32) {
+// RecordFailure adds a request that has failed. It allocates only for a new client or path.
+func (r *Recent) RecordFailure(f Failure) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.Record(took)
+	r.Record(f.Took)
+	r.addFailure(f)
+}
+
+// Revoke turns a request that was recorded as a success into a failure.
+func (r *Recent) Revoke(f Failure) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.addFailure(f)
+}
+
+// RecordAbandoned adds a request for data whose client has left after a long wait. It may have been a long poll, so it counts only if the
+// engine has served nothing for a minute since an earlier one, as in a deadlock.
+func (r *Recent) RecordAbandoned(f Failure) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.abandonedAt = 1 + r.expired + len(r.marks)
+	if r.isStuck {
+		r.Record(f.Took)
+		r.addFailure(f)
+	}
+}
+
+func (r *Recent) addFailure(f Failure) {
 	r.failures.Add(1)
 
-	from := origin{mark: r.expired + len(r.marks), client: client}
-	if took >= LongWait && !r.isStuck {
-		from.slowPath = path
+	from := origin{mark: r.expired + len(r.marks), client: f.Client, fault: f.Fault}
+	if f.Took >= LongWait && !r.isStuck {
+		from.slowPath = f.Path
 	}
 	if r.origins == nil {
 		r.origins = map[origin]int{}
@@ -89,7 +123,11 @@ func (r *Recent) Tick(now time.Time) {
 	served := is.Answers.Total() - is.Failures
 
 	// An engine that serves nothing because no one asks is not stuck.
-	if served != r.served || is.Failures == r.before.Failures {
+	if served != r.served {
+		r.abandonedAt = 0
+	}
+	wasAskedInVain := is.Failures != r.before.Failures || r.abandonedAt > r.expired
+	if served != r.served || !wasAskedInVain {
 		r.served, r.wellAt = served, now
 	}
 	r.isStuck = now.Sub(r.wellAt) >= stuckAfter
@@ -131,33 +169,24 @@ func (r *Recent) Outcomes() peer.Outcomes {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	count := r.count()
-	report, waits := slowestPath(r.origins)
+	byPath := map[uint32]int{}
+	for from, n := range r.origins {
+		byPath[from.slowPath] += n
+	}
+	report, waits := peer.MostFrequent(byPath)
 
-	byClient := map[uint16]int{}
+	byClient, byFault := map[uint16]int{}, map[peer.Fault]int{}
 	for from, n := range r.origins {
 		if from.slowPath == 0 || from.slowPath != report {
 			byClient[from.client] += n
-		}
-	}
-	return peer.NewOutcomes(asInt(count.Answers.Total())-waits, asInt(count.Failures)-waits, byClient)
-}
-
-// slowestPath returns the path with the most long waits, and their number. Both are 0 if there are none.
-func slowestPath(all map[origin]int) (path uint32, waits int) {
-	byPath := map[uint32]int{}
-	for from, n := range all {
-		if from.slowPath != 0 {
-			byPath[from.slowPath] += n
+			byFault[from.fault] += n
 		}
 	}
 
-	for _, p := range slices.Sorted(maps.Keys(byPath)) {
-		if byPath[p] > waits {
-			path, waits = p, byPath[p]
-		}
-	}
-	return path, waits
+	count := r.count()
+	out := peer.NewOutcomes(asInt(count.Answers.Total())-waits, asInt(count.Failures)-waits, byClient)
+	out.Commonest, _ = peer.MostFrequent(byFault)
+	return out
 }
 
 func asInt(n uint64) int { return int(min(n, math.MaxInt32)) }

@@ -37,17 +37,17 @@ func TestSlowReportIsLeftOutUnlessTheEngineServesNothing(t *testing.T) {
 	r.Record(time.Millisecond)
 	pass(15 * time.Second)
 	for client := range uint16(4) {
-		r.RecordFailure(LongWait, client, report)
+		r.RecordFailure(Failure{Took: LongWait, Client: client, Path: report})
 		pass(5 * time.Second)
 	}
 	expect("after a slow report", 0)
 
-	r.RecordFailure(time.Millisecond, 1, report)
-	r.RecordFailure(LongWait, 1, other)
+	r.RecordFailure(Failure{Took: time.Millisecond, Client: 1, Path: report})
+	r.RecordFailure(Failure{Took: LongWait, Client: 1, Path: other})
 	expect("after an error and another slow page", 2)
 
 	pass(stuckAfter)
-	r.RecordFailure(LongWait, 1, report)
+	r.RecordFailure(Failure{Took: LongWait, Client: 1, Path: report})
 	expect("after a minute without a success", 3)
 
 	pass(recentFor + markEvery)
@@ -64,7 +64,7 @@ func TestSlowReportIsLeftOutAfterAQuietHour(t *testing.T) {
 	}
 
 	for client := range uint16(9) {
-		r.RecordFailure(LongWait, client, 1)
+		r.RecordFailure(Failure{Took: LongWait, Client: client, Path: 1})
 		now = now.Add(5 * time.Second)
 		r.Tick(now)
 	}
@@ -75,7 +75,7 @@ func TestSlowReportIsLeftOutAfterAQuietHour(t *testing.T) {
 
 func TestRecordingAllocatesNothingForAKnownClient(t *testing.T) {
 	var r Recent
-	if n := testing.AllocsPerRun(100, func() { r.Record(time.Second); r.RecordFailure(time.Second, 1, 2) }); n > 0 {
+	if n := testing.AllocsPerRun(100, func() { r.Record(time.Second); r.RecordFailure(Failure{Took: time.Second, Client: 1, Path: 2}) }); n > 0 {
 		t.Errorf("%v allocations, want none", n)
 	}
 }

@@ -76,8 +76,8 @@ func (l *lane) forward(p []byte) error {
 		if heartbeat := l.t.resumable && l.scan.nearlyEmpty(); !heartbeat && !l.scan.control() { // activity of the user, or a reply
 			l.t.noteData(l.fromClient, now)
 		}
-		if ev == frameDone && !l.fromClient {
-			l.noteServerFrame(p[at-n:at], now)
+		if ev == frameDone {
+			l.noteFrame(p[at-n:at], now)
 		}
 		if l.held != nil {
 			l.held = append(l.held, p[from:at]...)
@@ -96,9 +96,15 @@ func (l *lane) forward(p []byte) error {
 	return l.write(p[from:], true)
 }
 
-// noteServerFrame looks at a frame from the server that has just ended with the bytes of tail.
-func (l *lane) noteServerFrame(tail []byte, now int64) {
-	if t := l.t; t.runningFor != 0 && l.scan.endsScript(tail) {
+// noteFrame looks at a frame that has just ended with the bytes of tail, before those are passed on.
+func (l *lane) noteFrame(tail []byte, now int64) {
+	t, closes := l.t, l.scan.opcode() == opClose
+	switch {
+	case closes && l.fromClient:
+		t.excuseServer()
+	case closes:
+		t.noteHangup(l.scan.closeCode(tail))
+	case !l.fromClient && t.runningFor != 0 && l.scan.endsScript(tail):
 		t.observer.Finished(t.runningFor, now)
 		t.runningFor = 0
 	}

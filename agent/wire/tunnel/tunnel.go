@@ -93,6 +93,8 @@ type Tunnel struct {
 	replied      int64        // time of the last reply; only the lane to the client uses it
 	runningFor   int64        // requestAt of the message whose script Streamlit is running, or 0; likewise
 
+	hangup atomic.Pointer[Hangup] // nil until the WebSocket begins to end; the zero value if that was not the server's doing
+
 	mu       sync.Mutex
 	shutdown *closing // arguments of the first call of Shutdown
 	wake     func()   // triggers a call of step; nil until begin
@@ -228,6 +230,12 @@ func (t *Tunnel) step() (next time.Time, over bool) {
 // end at once.
 func (t *Tunnel) laneEnded(l *lane, err error) error {
 	l.over = true
+	if l.fromClient {
+		t.excuseServer()
+	} else {
+		t.noteHangup(CloseAbnormal)
+	}
+
 	if t.broken(err) {
 		return err
 	}
@@ -263,6 +271,7 @@ func (t *Tunnel) broken(err error) bool {
 }
 
 func (t *Tunnel) sendClose(code uint16) {
+	t.excuseServer()
 	t.down.want(&t.down.wantClose, uint32(code))
 	t.up.want(&t.up.wantClose, uint32(code))
 }

@@ -65,6 +65,7 @@ type Config struct {
 	Store     *consensus.Store
 	Engines   func() []*engine.Engine
 	Circuit   func(engine string) circuit.Status
+	Failure   func(engine string) string // see doctor.Engine
 	Nodes     Nodes
 	Edges     *edge.Dialer // nil if the door has no TLS
 	Calls     *rpc.Client
@@ -121,6 +122,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	f.Engines, f.Versions, f.License = engineFacts(engines), versionsOf(v), e.License(v, f.Now)
 	for i, en := range engines {
 		f.Engines[i].IsTripped = e.Circuit(en.Name()).State != circuit.Closed
+		f.Engines[i].Failure = e.Failure(en.Name())
 		all.Go(func() { f.Engines[i].API, f.Engines[i].APIErr = en.CheckDriver(local) })
 	}
 	all.Go(func() { f.Libraries = e.machine.Libraries(local, e.localReplicas(v)) })

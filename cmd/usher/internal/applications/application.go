@@ -256,18 +256,8 @@ func applicationSet(c *command.Call) error {
 
 func applicationList(c *command.Call) error {
 	statuses := applicationStatuses(c)
-	state := func(a api.Application) string {
-		s, known := statuses[a.Name]
-		switch {
-		case a.Maintenance != "" || !known || s.Healthy > 0:
-			return applicationState(a)
-		case s.Engines == 0:
-			return "no engine"
-		}
-		return "no healthy engine"
-	}
 	row := func(a api.Application, hosts, engines string) []string {
-		return []string{a.Name, hosts, engines, state(a), output.Audience(statuses[a.Name].OpenTo)}
+		return []string{a.Name, hosts, engines, applicationState(a, statuses), output.Audience(statuses[a.Name].OpenTo)}
 	}
 
 	var fallback [][]string
@@ -293,12 +283,19 @@ func applicationStatuses(c *command.Call) map[string]api.ApplicationStatus {
 	return out
 }
 
-func applicationState(a api.Application) string {
+func applicationState(a api.Application, statuses map[string]api.ApplicationStatus) string {
+	s, isKnown := statuses[a.Name]
+	hasNoEngine := isKnown && s.Engines == 0 || len(a.EngineIDs) == 0 && a.Name != fsm.DefaultApplication
+
 	switch {
 	case a.Maintenance != "":
 		return "maintenance"
-	case len(a.EngineIDs) == 0 && a.Name != fsm.DefaultApplication:
+	case hasNoEngine:
 		return "no engine"
+	case s.Failing > 0:
+		return fmt.Sprintf("%d of %d failing", s.Failing, s.Engines)
+	case isKnown && s.Healthy == 0:
+		return "no healthy engine"
 	}
 	return "available"
 }
@@ -350,7 +347,7 @@ func applicationPrint(c *command.Call, a api.Application) error {
 		}
 		o.Facts(
 			"application", a.Name,
-			"state", applicationState(a),
+			"state", applicationState(a, applicationStatuses(c)),
 			"text", output.OneLine(a.Maintenance),
 			"hosts", strings.Join(a.Hosts, ", "),
 			"engines", strings.Join(a.Engines, ", ")+" ("+found+")",

@@ -24,7 +24,7 @@ func EngineListCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "list", Usage: "list the engines of all nodes",
 		Flags: append([]cli.Flag{command.StringFlag("application", "NAME", "only the engines of this application")},
-			command.SearchFlags("name, node, health or sessions", "healthy, unhealthy, dead or unknown")...),
+			command.SearchFlags("name, node, health or sessions", "healthy, failing, unhealthy, dead or unknown")...),
 		Action: p.Action(command.Exactly(0), engineList),
 	}
 }
@@ -39,10 +39,7 @@ func engineList(c *command.Call) error {
 		var rows [][]string
 		var missing []string
 		for _, e := range l.Items {
-			health := cmp.Or(string(e.Health), "unknown")
-			if e.Failing {
-				health = "failing"
-			}
+			health := e.Condition()
 			if state := cmp.Or(notActive(e.NodeState), notActive(e.State)); state != "" {
 				health += ", " + state
 			}
@@ -252,7 +249,7 @@ func engineOutcome(check api.EngineCheck, all []api.Engine) (problem string, fin
 	case e.Health != peer.Healthy:
 		return fmt.Sprintf("%s is not healthy: %s", what, cmp.Or(e.Error, "no report yet")), e.Error != ""
 	case state != "":
-		return fmt.Sprintf("%s is healthy, but its state is %s", what, state), true
+		return fmt.Sprintf("%s is %s, but its state is %s", what, e.Condition(), state), true
 	case e.Shared && !slices.Contains(e.ReachedBy, check.Node):
 		return fmt.Sprintf("%s has not passed the probe of %s yet", what, check.Node.Name), false
 	}

@@ -54,7 +54,7 @@ func printNodes(o *output.Printer, all []api.Node, wide bool) {
 		healthy := 0
 		var loads []string
 		for _, e := range n.Engines {
-			if e.Health == peer.Healthy {
+			if e.Condition() == api.ConditionHealthy {
 				healthy++
 			}
 			if load := output.Load(e.Usage); load != "" && len(n.Engines) > 1 {

@@ -31,7 +31,7 @@ func nodeCommand(p *command.Program) *cli.Command {
 			{
 				Name: "set", Usage: "change a node's weight, priority, tags or public name", ArgsUsage: "NODE",
 				Flags: []cli.Flag{
-					command.InRange(command.IntFlag("weight", "share of new sessions, 1 to 1000; 100 is normal"), 1, 1000),
+					weightFlag(),
 					command.InRange(command.IntFlag("priority", "order of activation from standby, 0 to 1000; lower numbers go first"), 0, 1000),
 					command.StringFlag("tags", "A,B", `replace all tags; "" removes them`),
 					command.RepeatedFlag("add-tag", "TAG", "add a tag and keep the others; site.NAME moves the node to that site"),
@@ -202,7 +202,7 @@ func printEngines(o *output.Printer, all []api.Engine) {
 	var rows [][]string
 	for _, e := range all {
 		load := output.Load(e.Usage)
-		health := string(e.Health)
+		health := e.Condition()
 		if e.State == peer.StateDraining {
 			health += ", draining"
 		}
@@ -211,6 +211,18 @@ func printEngines(o *output.Printer, all []api.Engine) {
 		})
 	}
 	o.Table([]string{"ENGINE", "HEALTH", "SESSIONS", "IN FLIGHT", "LOAD", "DOCUMENTS", "ERROR"}, rows)
+}
+
+func weightFlag() cli.Flag {
+	f := command.InRange(command.IntFlag("weight", "share of new sessions, 1 to 1000; 100 is normal"), 1, 1000)
+	inRange := f.Action
+	f.Action = func(c *cli.Context, weight int) error {
+		if weight == 0 { // Other load balancers stop new sessions that way.
+			return command.Usage("use 1 to 1000; to keep new sessions away, run usher node drain", "--weight 0 is out of range")
+		}
+		return inRange(c, weight)
+	}
+	return f
 }
 
 func nodeSet(c *command.Call) error {

@@ -132,6 +132,9 @@ func printApplications(o *output.Printer, all []api.ApplicationStatus) {
 	for _, a := range all {
 		if a.Name != fsm.DefaultApplication || a.Engines > 0 {
 			engines := fmt.Sprintf("%d/%d", a.Healthy, a.Engines)
+			if a.Failing > 0 {
+				engines += fmt.Sprintf(", %d failing", a.Failing)
+			}
 			rows = append(rows, []string{a.Name, addressOf(a, len(all)), cmp.Or(output.Audience(a.OpenTo), a.Access), engines, fmt.Sprint(a.Sessions)})
 		}
 	}

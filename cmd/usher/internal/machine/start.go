@@ -318,7 +318,7 @@ func (s *starter) printStatus(o *output.Printer) {
 	n := s.status.Counts
 	engines := "none yet"
 	if n.Engines > 0 {
-		engines = fmt.Sprintf("%d of %d healthy", n.EnginesHealthy, n.Engines)
+		engines = fmt.Sprintf("%d of %d healthy", n.EnginesHealthy-n.EnginesFailing, n.Engines)
 	}
 	o.Line("")
 	o.Facts("nodes", fmt.Sprintf("%d of %d alive", n.NodesAlive, n.Nodes), "engines", engines, "door", s.status.Door)

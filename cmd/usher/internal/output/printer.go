@@ -109,7 +109,7 @@ func (o *Printer) colorWord(word string) string {
 	case "alive", "active", "healthy", "valid", "succeeded":
 		color = green
 	case "draining", "standby", "suspect", "unhealthy", "unknown", "stopped", "used up", "paused", "pending", "claimed", "started",
-		"skipped", "cancelled":
+		"skipped", "cancelled", "failing", "busy":
 		color = yellow
 	case "failed", "dead", "lost", "missed", "expired", "revoked":
 		color = red

@@ -30,6 +30,7 @@ import (
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/agent/projection/httpsports"
@@ -398,6 +399,8 @@ func placedOf(s session.Info) *api.Placed {
 	switch {
 	case s.Moved != nil && s.Moved.Why == session.MovedOnRequest:
 		out.Code, out.Reason = api.PlacedRequested, "an operator moved it here"
+	case s.Moved != nil && (s.Moved.Why == placement.Overloaded || s.Moved.Why == placement.Failing):
+		out.Code, out.Reason = api.PlacedMoved, "its user reloaded the page while the previous engine was overloaded or failing"
 	case s.Moved != nil || c.Moved:
 		out.Code, out.Reason = api.PlacedMoved, "its previous engine was unavailable or no longer accepted it"
 	case c.Adopted:

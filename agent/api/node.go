@@ -294,7 +294,7 @@ const (
 	PlacedBest     = "best"     // the engine was the best of all eligible ones
 	PlacedKey      = "key"      // the key that the client sent belongs to this engine
 	PlacedReturned = "returned" // the user was on this engine before
-	PlacedMoved    = "moved"    // the previous engine was lost
+	PlacedMoved    = "moved"    // the previous engine was lost, overloaded or failing
 
 	PlacedRequested = "requested" // an operator moved the session
 )

@@ -54,11 +54,10 @@ func TestFailingEngineGetsNoExtraUsersAndIsReported(t *testing.T) {
 	for _, tt := range []struct {
 		name, path string
 		status     int64
-		named      bool
 	}{
-		{"500", "/", 500, false},
-		{"500 after a redirect", "/start", 500, false},
-		{"404", "/", 404, true},
+		{"500", "/", 500},
+		{"500 after a redirect", "/start", 500},
+		{"404", "/", 404},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -72,12 +71,12 @@ func TestFailingEngineGetsNoExtraUsersAndIsReported(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 				c.engines["n1"].failWith.Store(tt.status)
-				if on := c.arrive(users, tt.path, tt.named); on["n1"] > users/3 {
+				if on := c.arrive(users, tt.path, true); on["n1"] > users/3 {
 					t.Errorf("users by node: %v, want at most a third on n1", on)
 				}
 				c.expectFailing("while it fails", "engine_failing/n1/fake")
 				c.engines["n1"].failWith.Store(0)
-				c.arrive(users, tt.path, tt.named)
+				time.Sleep(6 * time.Minute)
 				c.expectFailing("after its recovery")
 			})
 		})

@@ -3,6 +3,8 @@ package clustertest
 import (
 	"fmt"
 	"net/http"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -38,7 +40,8 @@ func (c *sharedCluster) expectNamed(when, want string) {
 	c.T.Helper()
 	time.Sleep(5 * time.Second) // for gossip
 	for _, n := range c.Up() {
-		var marked, warned string
+		var marked string
+		var names []string
 		for _, e := range c.enginesAt(n) {
 			if e.Failing {
 				marked += e.Name
@@ -46,9 +49,10 @@ func (c *sharedCluster) expectNamed(when, want string) {
 		}
 		for _, w := range warningsOf(n) {
 			if w.Code == api.WarnEngineFailing {
-				warned += w.Object.Name
+				names = append(names, w.Object.Name)
 			}
 		}
+		warned := strings.Join(slices.Sorted(slices.Values(names)), "")
 		if count := statusAt(c.T, n).Counts.EnginesFailing; marked != want || warned != want || (count > 0) != (want != "") {
 			c.T.Errorf("%s: %s marks %q, warns of %q and counts %d, want %q", when, n.Name, marked, warned, count, want)
 		}
@@ -82,8 +86,9 @@ func TestServerThatFailsItsUsersIsNamed(t *testing.T) {
 		c.expectNamed("while one user fails at all doors", "")
 		work(users...)
 		c.expectNamed("while all users fail", "wiki")
-		if text := warningsOf(c.Node(1))["engine_failing/wiki"].Text; !strings.Contains(text, "has failed 70 of ") {
-			t.Errorf("the warning says %q, want its 70 failures", text)
+		failure := regexp.MustCompile(`\(10.7.0.1:9000\) .* has failed 70 of .* with status 500`)
+		if text := warningsOf(c.Node(1))["engine_failing/wiki"].Text; !failure.MatchString(text) {
+			t.Errorf("the warning says %q, want it to match %s", text, failure)
 		}
 
 		c.servers[0].failWith.Store(0)
@@ -99,6 +104,66 @@ func TestServerThatFailsItsUsersIsNamed(t *testing.T) {
 			giveUp(users, "/slow?ms=120000")
 		}
 		c.expectNamed("when it serves nothing but its probe", "wiki")
+	})
+}
+
+func TestAllServersAreNamedIfTheyFailTheUsersBehindOneAddress(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 2)
+		c.spec.Settings = map[string]string{"engine.health_probe": "/health"}
+		c.share()
+		var users []browser
+		for i := range 6 {
+			users = append(users, c.userOn(c.servers[i%2].node.Name, c.Node(1)))
+		}
+		for _, e := range c.servers {
+			e.failWith.Store(http.StatusInternalServerError)
+		}
+
+		for i := range 200 {
+			c.user(c.Node(1 + i%2)).Get(fmt.Sprint("/scan/", i))
+		}
+		c.expectNamed("after a scanner", "")
+
+		for _, b := range slices.Repeat(users, 20) {
+			b.Get("/api")
+		}
+		c.expectNamed("while all users fail", "wikiwiki-2")
+
+		all, err := c.Node(1).API().ApplicationStatus(t.Context())
+		testkit.OK(t, err)
+		if wiki := all.Items[slices.IndexFunc(all.Items, func(a api.ApplicationStatus) bool { return a.Name == "wiki" })]; wiki.Healthy != 0 || wiki.Failing != 2 {
+			t.Errorf("the application's status is %+v, want no healthy engine and two failing ones", wiki)
+		}
+		if next := warningsOf(c.Node(1))["engine_failing/wiki"].Next; strings.Contains(next, "drain") {
+			t.Errorf("the advice is %q, want no drain, because no other engine works", next)
+		}
+		doctor, err := c.Node(1).API().Doctor(t.Context())
+		testkit.OK(t, err)
+		if checks := fmt.Sprint(doctor.Checks); strings.Contains(checks, "healthy at") || !strings.Contains(checks, "with status 500") {
+			t.Errorf("the doctor says %s, want the engines' failures", checks)
+		}
+	})
+}
+
+func TestOnlyServerThatIsOverloadedIsCalledBusyAndNotDrained(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 1, 1)
+		c.spec.Settings = map[string]string{"engine.health_probe": "/health"}
+		c.share()
+		c.servers[0].probeTime.Store(int64(time.Minute))
+		time.Sleep(time.Minute)
+
+		w := warningsOf(c.Node(1))["engine_unhealthy/wiki"]
+		if !strings.Contains(w.Text, "(10.7.0.1:9000) is busy") || !strings.Contains(w.Next, "add engines") || strings.Contains(w.Next, "drain") {
+			t.Errorf("the warning is %q with the advice %q, want a busy engine, and more engines instead of a drain", w.Text, w.Next)
+		}
+		if got := c.enginesAt(c.Node(1))[0].Condition(); got != api.ConditionBusy {
+			t.Errorf("the engine is listed as %s, want busy", got)
+		}
+		c.servers[0].probeTime.Store(0)
 	})
 }
 

@@ -52,6 +52,9 @@ type fakeEngine struct {
 
 	failWith atomic.Int64 // if nonzero, the status code of every echo response
 
+	scriptTime atomic.Int64 // how long a message to Streamlit's WebSocket takes, in nanoseconds
+	closesWith atomic.Int64 // if nonzero, the code with which /ws closes after its first message
+
 	reloads    atomic.Int64                     // the number of completed reloads
 	reloadTime atomic.Int64                     // how long a reload takes, in nanoseconds
 	write      func(engine.ReloadRequest) error // if set, runs at the end of each reload
@@ -151,6 +154,7 @@ func (e *fakeEngine) handler() http.Handler {
 		}
 	})
 	mux.HandleFunc("/ws", e.websocket)
+	mux.HandleFunc("/_stcore/stream", e.streamlit)
 	mux.HandleFunc("/health", e.health)
 	mux.HandleFunc("/.well-known/", http.NotFound)
 	mux.HandleFunc("POST /.well-known/usher/reload", e.reload)
@@ -217,8 +221,31 @@ func (e *fakeEngine) websocket(w http.ResponseWriter, r *http.Request) {
 	for {
 		kind, b, err := ws.Read(r.Context())
 		e.hang(r.Context())
+		if code := e.closesWith.Load(); code != 0 {
+			_ = ws.Close(websocket.StatusCode(code), "")
+		}
 		if err != nil || ws.Write(r.Context(), kind, b) != nil {
 			return
+		}
+	}
+}
+
+// scriptFinished is the end of the message with which Streamlit ends a run.
+const scriptFinished = "\x30\x00"
+
+// streamlit acknowledges each message at once, and finishes its script later.
+func (e *fakeEngine) streamlit(w http.ResponseWriter, r *http.Request) {
+	ws, err := websocket.Accept(w, r, nil)
+	if err != nil {
+		return // websocket.Accept has already sent an error response
+	}
+	defer func() { _ = ws.CloseNow() }()
+
+	for err == nil {
+		if _, _, err = ws.Read(r.Context()); err == nil {
+			_ = ws.Write(r.Context(), websocket.MessageBinary, []byte("running")) // The next write fails too.
+			pause(r.Context(), time.Duration(e.scriptTime.Load()))
+			err = ws.Write(r.Context(), websocket.MessageBinary, []byte(scriptFinished))
 		}
 	}
 }

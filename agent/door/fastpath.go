@@ -138,6 +138,8 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 		return balancer.Binding{}, false
 	case set.Session.learnsKeys():
 		return balancer.Binding{}, false
+	case r.mayBeRelieved(): // Only the slow path takes a page load away from an overloaded engine.
+		return balancer.Binding{}, false
 	case d.moves.Any(): // The cookie may name an engine that the session has just left, and only the slow path follows moves.
 		return balancer.Binding{}, false
 	case set.private() && slices.ContainsFunc(set.Application.Answer, func(c HeaderChange) bool { return isForCaches([]byte(c.name)) }):

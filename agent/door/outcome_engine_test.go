@@ -24,6 +24,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/node/stats"
+	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -432,4 +433,74 @@ func TestRefusedUserReadsWhatToDoInTheirLanguage(t *testing.T) {
 		expect("de", "keine neuen Benutzer", "no: draining")
 		expect("en", "Service Unavailable", "cannot take new users", "no: draining")
 	})
+}
+
+func TestPageIsDeadOnlyIfItsEngineFailsBeforeItsUserHasActed(t *testing.T) {
+	for name, c := range map[string]struct {
+		tunnel.Hangup
+		servesPages, want bool
+	}{
+		"R's server function fails":      {tunnel.Hangup{Code: 1011, Frames: 1}, false, true},
+		"Python's does":                  {tunnel.Hangup{Code: 1001, Frames: 1, After: pageStart}, true, true},
+		"the connection breaks at once":  {tunnel.Hangup{Code: tunnel.CloseAbnormal}, false, true},
+		"another server has served it":   {tunnel.Hangup{Code: 1000, Frames: 1}, false, false},
+		"bad input":                      {tunnel.Hangup{Code: 1011, Frames: 2}, true, false},
+		"the engine ends a working page": {tunnel.Hangup{Code: 1011, Frames: 1, After: pageStart + 1}, true, false},
+	} {
+		if got := isDeadPage(c.Hangup, c.servesPages); got != c.want {
+			t.Errorf("%s: isDeadPage() = %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestRefusalIsAFailureOnlyForAUsersStartPage(t *testing.T) {
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
+		b := s.severalAt(at, owner, 1)[0]
+		defer b.closeConnections()
+		for _, status := range []int{404, 410, 429} {
+			owner.engine.on(respond(status))
+			b.get(at, "/?x")
+			b.get(at, "/missing")
+			b.get(at, "/", "User-Agent", "kube-probe/1.30")
+		}
+		owner.engine.on(respond(403))
+		b.get(at, "/")
+
+		synctest.Wait()
+		if got := owner.door.Loads()[0].Outcomes; got.Failures != 3 || got.Commonest != 404 {
+			s.t.Errorf("the outcomes are %+v, want three failures", got)
+		}
+	})
+}
+
+func TestReportHasOneHashWhateverItsID(t *testing.T) {
+	report := pathHash([]byte("/reports/17/pdf"))
+	if other := pathHash([]byte("/reports/3f2a-b/pdf")); other != report || report == pathHash([]byte("/reports/17/csv")) {
+		t.Errorf("the hashes of two IDs are %d and %d, want them equal, and another one for another page", report, other)
+	}
+}
+
+func TestAbandonedPollsAreFailuresOnlyOnAnEngineThatServesNothing(t *testing.T) {
+	testtier.Cluster(t, "takes minutes of fake time")
+	for _, servesOthers := range []bool{true, false} {
+		onEveryPath(t, func(s *testCluster, at, owner *node) {
+			s.change(func(set *Settings) { set.Traffic.HeadTimeout = time.Minute })
+			b := s.severalAt(at, owner, 1)[0]
+			defer b.closeConnections()
+			owner.engine.on(failOn("/poll", hang))
+
+			b.client.Timeout = 15 * time.Second
+			for range 8 {
+				if servesOthers {
+					b.ok(at, "/")
+				}
+				_, _ = b.do(at, http.MethodGet, "/poll", "")
+			}
+
+			time.Sleep(5 * time.Second)
+			if got := owner.door.Loads()[0].Outcomes; (got.Failures == 0) != servesOthers {
+				s.t.Errorf("if the engine serves other requests (%v), the outcomes are %+v, want failures only if it does not", servesOthers, got)
+			}
+		})
+	}
 }

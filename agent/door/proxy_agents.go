@@ -75,6 +75,8 @@ func (d *Door) serveAgent(req *request, fastFailure *session.Failure) http.Handl
 			serveControl(p, d.serveTraces)
 		case r.URL.Path == historyPath:
 			serveControl(p, d.serveHistory)
+		case r.URL.Path == reliefPath:
+			serveControl(p, d.serveRelief)
 		case r.URL.Path == renewPath:
 			serveControl(p, d.serveRenew)
 		case r.URL.Path == recovery.KeepPath:

@@ -2,12 +2,12 @@ package door
 
 import (
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // An application that has died behind its own web server or a container's port never refuses a connection. Failed probes alone do not
@@ -41,22 +41,26 @@ func (d *Door) leaveIfBroken(
 	return session.Refuse(session.RefusedUnhealthy)
 }
 
-// mayLeave reports whether a session on e has somewhere else to go: its document has no home, and another engine of its application accepts
-// new sessions and has been healthy for a while. If all fail, as when their database is down, users keep their work, even if their own
-// engine is not the first to recover.
+// mayLeave reports whether a session on e has somewhere else to go.
 func (d *Door) mayLeave(e *session.LocalEngine, c session.Claim, set *Settings) bool {
-	dir := d.cfg.Directory()
-	if dir == nil || d.homeOf(c.Document) != nil {
-		return false
-	}
-
 	// The user's door never moves a request on which this engine has closed a connection.
-	if c.WasClosed {
-		return false
+	return !c.WasClosed && len(d.alternativesTo(e.ID, c.Document, set)) > 0
+}
+
+// alternativesTo returns the other engines of an application that accept new sessions and have been healthy for a while, unless the document
+// has a home. If all fail, as when their database is down, users keep their work, even if their own engine is not the first to recover.
+func (d *Door) alternativesTo(e peer.EngineID, document string, set *Settings) []placement.Candidate {
+	dir := d.cfg.Directory()
+	if dir == nil || d.homeOf(document) != nil {
+		return nil
 	}
 
-	return slices.ContainsFunc(dir.Engines, func(other placement.Candidate) bool {
-		isAlternative := set.has(other.Engine) && !dir.Routes.Same(other.Engine, e.ID)
-		return isAlternative && isOpen(other) && d.cfg.Now().Sub(other.Since) >= session.BrokenAfter
-	})
+	var out []placement.Candidate
+	for _, other := range dir.Engines {
+		isAlternative := set.has(other.Engine) && !dir.Routes.Same(other.Engine, e)
+		if isAlternative && isOpen(other) && d.cfg.Now().Sub(other.Since) >= session.BrokenAfter {
+			out = append(out, other)
+		}
+	}
+	return out
 }

@@ -134,6 +134,9 @@ func (ws *proxiedWebSocket) End(why ending.Reason) {
 // Upstream implements session.Socket.
 func (ws *proxiedWebSocket) Upstream() transport.Socket { return ws.w.Server() }
 
+// ClientClosed implements session.Socket.
+func (ws *proxiedWebSocket) ClientClosed() bool { return ws.w.ClientClosed() }
+
 // report reports the first reason for the WebSocket's end, unless that is 0.
 func (ws *proxiedWebSocket) report(why ending.Reason) {
 	if already := ws.ended.Swap(true); !already && why != 0 {
@@ -155,7 +158,7 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	d.admissions.remove(ws.admission)
 	if ws.lease != nil {
 		ws.recordHangup()
-		d.owner.Detach(ws.lease.Session, ws)
+		d.owner.Detach(ws.lease.Session, ws, d.cfg.Now().UnixNano())
 		ws.lease.End()
 	}
 	d.metrics.websockets.Dec()

@@ -116,6 +116,7 @@ type SessionSettings struct {
 	SameSite       http.SameSite
 	LastingCookies bool // see exchange.cookieTag
 	ServesPages    bool // the engines are Shiny or Streamlit, which keep a page's work only as long as its WebSocket
+	ReloadsMove    bool // a page load may leave an overloaded engine; see exchange.relieve
 	// ClientKeyHeader, if set, is the header that identifies the session of a client without cookies.
 	ClientKeyHeader string
 	// ClientKeyQuery, if set, is the query parameter to use if that header is missing.

@@ -12,6 +12,8 @@ import (
 const (
 	loadWindow = 2 * time.Second  // for Busy, Queue and Fresh, which must follow sessions that come and go
 	costWindow = 30 * time.Second // for SessionCost, which is a property of the engine and of its users
+
+	sustainedWindow = 5 * time.Second // for Sustained; the mean age of its data is then that of the last ten seconds
 )
 
 // LongestWait is the most that one call of Waited counts. The wait enters the averages all at once, so one that took minutes
@@ -50,6 +52,7 @@ type Meter struct {
 	// Averages as of the last Read.
 	read               int64
 	busy, queue, fresh float64
+	sustained          float64
 	demand, active     float64 // over costWindow
 }
 
@@ -152,6 +155,7 @@ func (m *Meter) Read(now int64) peer.Work {
 
 		fast, slow := -math.Expm1(-elapsed/float64(loadWindow)), -math.Expm1(-elapsed/float64(costWindow))
 		m.busy = min(1, m.busy+fast*(busy-m.busy)) // The surplus is limited, so busy can exceed 1.
+		m.sustained = min(1, m.sustained-math.Expm1(-elapsed/float64(sustainedWindow))*(busy-m.sustained))
 		m.queue += fast * (queue - m.queue)
 		m.fresh -= fast * m.fresh
 		m.demand += slow * (busy + queueFactor*(queue-float64(m.idleSum)/elapsed) - m.demand)
@@ -162,7 +166,7 @@ func (m *Meter) Read(now int64) peer.Work {
 	}
 	m.fresh, m.opened = m.fresh+float64(m.opened), 0
 	return peer.Work{
-		Busy: thousandths(m.busy), Queue: thousandths(m.queue), Fresh: thousandths(m.fresh),
+		Busy: thousandths(m.busy), Sustained: thousandths(m.sustained), Queue: thousandths(m.queue), Fresh: thousandths(m.fresh),
 		SessionCost: thousandths(m.demand / (max(m.active, m.fresh) + priorSessions)), Failures: m.outcomes.assess(now),
 	}
 }

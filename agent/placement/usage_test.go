@@ -58,6 +58,7 @@ func TestMeterAveragesBusyTimeQueueAndSessionCost(t *testing.T) {
 		},
 			peer.Work{Busy: 300, SessionCost: 100}},
 	} {
+		c.want.Sustained = c.want.Busy
 		if got := meterAfter(c.second); got != c.want {
 			t.Errorf("%s: %+v, want %+v", c.name, got, c.want)
 		}

@@ -132,6 +132,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 			SameSite:         sameSite(fsm.SessionSameSite.In(v)),
 			LastingCookies:   v.ApplicationKind() == fsm.ServesApps,
 			ServesPages:      v.ApplicationKind() == fsm.ServesPages,
+			ReloadsMove:      v.ApplicationKind() == fsm.ServesPages && fsm.SessionAffinity.In(v) == 0 && strategy.Needs().Usage,
 			ClientKeyHeader:  fsm.DoorClientKeyHeader.In(v),
 			ClientKeyQuery:   fsm.DoorClientKeyQuery.In(v),
 			ClientKeyAddress: fsm.DoorClientKeyAddress.In(v),

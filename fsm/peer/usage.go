@@ -17,6 +17,7 @@ type Usage struct {
 // Work describes the recent requests and sessions of an engine. All numbers are moving averages, in thousandths.
 type Work struct {
 	Busy        int // share of the time in which a recent request was waiting for its response
+	Sustained   int // Busy over the last ten seconds
 	Queue       int // number of waiting requests in addition to the one that Busy counts
 	SessionCost int // load that one active session causes
 	Fresh       int // number of sessions that are too new to show in Busy and Queue

@@ -5,14 +5,25 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/placement/routes"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestWarningAboutASilentEngineNamesTheCommandThatMovesItsUsers(t *testing.T) {
-	n := api.Node{Name: "n1", Engines: []api.Engine{{Name: "wiki", Health: peer.Healthy}}}
+func TestWarningAboutASilentEngineAdvisesAMoveOnlyIfAnotherOneWorks(t *testing.T) {
 	load := peer.Load{Engines: []peer.EngineLoad{{Name: "wiki", Usage: peer.Usage{Lasting: true, Signal: peer.SignalProbe}}}}
-	const want = "usher node drain n1 --engine wiki --move"
-	if got := new(State).engineWarnings(n, load); len(got) != 1 || !strings.Contains(got[0].Next, want) {
-		t.Errorf("engineWarnings = %+v, want one that advises %s", got, want)
+	const move = "usher node drain n1 --engine wiki --move"
+
+	for health, want := range map[peer.Health]bool{peer.Healthy: true, "": false} {
+		n := api.Node{Name: "n1", Engines: []api.Engine{
+			{ID: "1/wiki", Name: "wiki", Health: peer.Healthy}, {ID: "1/other", Name: "other", Health: health, NodeState: peer.StateActive},
+		}}
+		s := State{clusterLists: &clusterLists{
+			Nodes: func() []api.Node { return []api.Node{n} }, Routes: func() routes.Table { return nil },
+			failing: func() failingEngines { return nil },
+		}}
+
+		if got := s.engineWarnings(n, load); len(got) != 1 || strings.Contains(got[0].Next, move) != want {
+			t.Errorf("beside an engine with the health %q, engineWarnings = %+v, want one that advises %s: %v", health, got, move, want)
+		}
 	}
 }

@@ -6,6 +6,7 @@ func germanDoor() map[string]string {
 		"Please sign in":       "Bitte melden Sie sich an",
 		"Confirm your sign-in": "Bestätigen Sie Ihre Anmeldung",
 		"You are signed in":    "Sie sind angemeldet",
+		"Reloading the page":   "Die Seite wird neu geladen",
 		"Continue":             "Weiter",
 		"Open in a new tab":    "In neuem Tab öffnen",
 

@@ -18,6 +18,7 @@ func germanEndings() map[string]string {
 		"The document's home moved to another node.":                                       "Das Dokument hat einen anderen Heimatknoten erhalten.",
 		"The agent stopped.":                                                               "Der Agent wurde beendet.",
 		"The engine refused connections, or its machine was unreachable.":                  "Die Engine hat Verbindungen abgelehnt, oder ihr Rechner war nicht erreichbar.",
+		"The engine was overloaded or failing, and the user loaded a page.":                "Die Engine war überlastet oder fehlerhaft, und der Benutzer lud eine Seite.",
 		"The engine had stopped responding, and the user loaded a page.":                   "Die Engine antwortete nicht mehr, und der Benutzer lud eine Seite.",
 		"The engine was unhealthy, draining or full, and could not take the session back.": "Die Engine war gestört, lief aus oder war voll und konnte die Sitzung nicht wieder aufnehmen.",
 		"The engine's node left the cluster or did not respond.":                           "Der Knoten der Engine hat den Cluster verlassen oder nicht geantwortet.",

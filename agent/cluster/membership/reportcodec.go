@@ -266,8 +266,9 @@ func decodeOutcomes(d *decoder) peer.Outcomes {
 	return o
 }
 
-// appendDetails encodes the outcomes of an engine's WebSockets, and what a warning says about its failures.
+// appendDetails encodes an engine's sustained load, the outcomes of its WebSockets, and what a warning says about its failures.
 func appendDetails(b []byte, e peer.EngineLoad) []byte {
+	b = binary.AppendUvarint(b, uint64(e.Usage.Sustained)) //nolint:gosec // fitUsage has limited it
 	b = appendOutcomes(b, e.Sockets)
 	b = append(b, uvarints(uint64(e.Outcomes.Commonest), uint64(e.Sockets.Commonest))...)
 	return appendString(b, e.Address)
@@ -275,6 +276,9 @@ func appendDetails(b []byte, e peer.EngineLoad) []byte {
 
 //nolint:gosec // The decoder checks each limit.
 func decodeDetails(d *decoder, e *peer.EngineLoad) {
+	if sustained := d.uint("sustained load", 1000); e.Usage.Measured() {
+		e.Usage.Sustained = int(sustained)
+	}
 	e.Sockets = decodeOutcomes(d)
 	e.Outcomes.Commonest = peer.Fault(d.uint("fault", math.MaxUint16))
 	e.Sockets.Commonest = peer.Fault(d.uint("fault", math.MaxUint16))
@@ -460,6 +464,6 @@ func fitUsage(u peer.Usage) peer.Usage {
 	u.Failures = min(u.Failures, peer.FailuresConfirmed)
 	u.Busy, u.Pressure = clamp(u.Busy, 0, 1000), clamp(u.Pressure, 0, 1000)
 	u.Queue, u.Fresh = clamp(u.Queue, 0, math.MaxInt32), clamp(u.Fresh, 0, math.MaxInt32)
-	u.SessionCost = clamp(u.SessionCost, 0, math.MaxInt32)
+	u.SessionCost, u.Sustained = clamp(u.SessionCost, 0, math.MaxInt32), clamp(u.Sustained, 0, 1000)
 	return u
 }

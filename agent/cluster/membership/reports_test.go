@@ -355,7 +355,7 @@ func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	refusing.Load.Engines[0].Outcomes = peer.NewOutcomes(91, 56, map[uint16]int{65535: 50, 0: 6})
 	refusing.Load.Engines[0].Sockets = peer.NewOutcomes(9, 6, map[uint16]int{7: 6})
 	refusing.Load.Engines[0].Outcomes.Commonest, refusing.Load.Engines[0].Sockets.Commonest = 503, peer.FaultDeadPage
-	refusing.Load.Engines[0].Address = "wiki.internal:3000"
+	refusing.Load.Engines[0].Address, refusing.Load.Engines[0].Usage.Sustained = "wiki.internal:3000", 700
 	refusing.Load.DiskHangs = true
 	refusing.Load.Causes = peer.Causes{peer.CauseSeats}
 	refusing.Load.BrokenLinks = []peer.ID{refusing.ID}

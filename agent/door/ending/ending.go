@@ -26,6 +26,7 @@ const (
 	EngineDead
 	EngineUnavailable
 	EngineHung
+	EngineOverloaded
 	NodeLost
 	NoPass
 	BadFrame
@@ -96,6 +97,8 @@ func (r Reason) describe(l locale.Locale) (code, text string) {
 		return "engine-unavailable", l.T("The engine was unhealthy, draining or full, and could not take the session back.")
 	case EngineHung:
 		return "engine-hung", l.T("The engine had stopped responding, and the user loaded a page.")
+	case EngineOverloaded:
+		return "engine-overloaded", l.T("The engine was overloaded or failing, and the user loaded a page.")
 	case NodeLost:
 		return "node-lost", l.T("The engine's node left the cluster or did not respond.")
 	case NoPass:

@@ -4,7 +4,9 @@ package page
 
 import (
 	"bytes"
+	"crypto/sha256"
 	_ "embed" // for go:embed
+	"encoding/base64"
 	"encoding/json"
 	"html"
 	"html/template"
@@ -125,4 +127,14 @@ func (m Renderer) HTML(p *Page) []byte {
 // Policy returns the Content-Security-Policy for pages, which forbids all external resources.
 func (m Renderer) Policy() string {
 	return "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; img-src data:" // The icon and the logo are data: URLs.
+}
+
+// ScriptPolicy is like Policy, but allows the page's own script.
+func (m Renderer) ScriptPolicy(p *Page) string {
+	script := p.Script
+	if p.Frame != nil {
+		script = p.Frame.Script
+	}
+	sum := sha256.Sum256([]byte(script))
+	return m.Policy() + "; script-src 'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 }

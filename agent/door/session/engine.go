@@ -56,6 +56,7 @@ type LocalEngine struct {
 	answered atomic.Uint64 // requests served since the agent started
 	isHung   atomic.Bool   // a copy of silence.isHung for the fast path
 	Circuit  circuit.Circuit
+	Turns    Turns
 	Recent   stats.Engine // what it has received from this node
 	limits   func(engine string) Limits
 

@@ -20,7 +20,7 @@ const (
 	flagUnrated                       // it has only been redirected so far; see Lease.RateEngine
 	flagReturning                     // its user had a trace on this engine before it opened
 	flagInherited                     // it has come from another route with its History
-	flagLetGo                         // it has probably left its hung engine; see table.LetGo
+	flagLetGo                         // it has probably left its engine; see table.LetGo
 )
 
 // Status is what package recovery needs to know about a session.

@@ -103,7 +103,7 @@ func (e *LocalEngine) CheckResponses(now time.Time) (asks bool) {
 	return e.silence.asks
 }
 
-// LetGo allows a session on a hung engine to continue elsewhere. What it has open stays, and the table forgets it once that has ended. If
+// LetGo allows a session on a hung or overloaded engine to continue elsewhere. What it has open stays, and the table forgets it once that has ended. If
 // it does not move after all, its next request adopts it again.
 func (t *table) LetGo(id ID, e *LocalEngine) {
 	s := t.shard(id)

@@ -71,6 +71,8 @@ type Socket interface {
 	End(why ending.Reason)
 	// Upstream returns its connection toward the engine.
 	Upstream() transport.Socket
+	// ClientClosed reports whether the client has sent a close frame.
+	ClientClosed() bool
 }
 
 // CloseSockets starts closing the WebSockets.

@@ -37,6 +37,7 @@ type Session struct {
 	created   int64 // Unix nanoseconds of the monotonic clock
 	seen      int64
 	traced    int64 // when its trace was last recorded; 0 if it has none
+	lostAt    int64 // when a WebSocket last ended without the client's close frame; 0 if none has
 	inFlight  int32
 	choice    choice // why the session is on this engine
 	closing   bool   // its lifetime is over; it is removed when its last request ends
@@ -358,10 +359,13 @@ func (t *table) Attach(r *Session, w Socket) (over ending.Reason) {
 }
 
 // Detach removes a WebSocket from its session.
-func (t *table) Detach(r *Session, w Socket) {
+func (t *table) Detach(r *Session, w Socket, now int64) {
 	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if !w.ClientClosed() {
+		r.lostAt = now
+	}
 	if i := slices.Index(r.sockets, w); i >= 0 {
 		r.sockets = slices.Delete(r.sockets, i, i+1)
 		r.Engine.inFlight.Add(1) // count the WebSocket as a request again, because Leave subtracts one when it ends

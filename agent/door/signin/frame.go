@@ -1,7 +1,6 @@
 package signin
 
 import (
-	"crypto/sha256"
 	_ "embed" // for go:embed
 	"encoding/base64"
 	"errors"
@@ -198,12 +197,6 @@ func (x *flow) showWindow(answer string) {
 
 // sendScripted sends a page with a Content-Security-Policy that allows only its own script. policy holds further directives.
 func (x *flow) sendScripted(status int, p *page.Page, policy string) {
-	script := p.Script
-	if p.Frame != nil {
-		script = p.Frame.Script
-	}
-	sum := sha256.Sum256([]byte(script))
-	h := x.Header()
-	h.Set(page.HeaderCSP, x.Pages.Policy()+"; script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'; "+policy)
+	x.Header().Set(page.HeaderCSP, x.Pages.ScriptPolicy(p)+"; "+policy)
 	x.Send(status, page.ContentType, x.Pages.HTML(p))
 }

@@ -275,6 +275,7 @@ func (t Table) Absent(name string) int {
 func addWork(a, b peer.Work) peer.Work {
 	overlap := a.Busy * b.Busy / 1000
 	a.Busy += b.Busy - overlap
+	a.Sustained += b.Sustained - a.Sustained*b.Sustained/1000
 	a.Queue += b.Queue + overlap
 	a.Fresh += b.Fresh
 	return a

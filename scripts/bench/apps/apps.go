@@ -10,43 +10,18 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/scripts/bench/framework"
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
-
-// framework is a program that runs one of the apps in files.
-type framework struct {
-	name, file string
-	check      []string // a command that succeeds if the framework is installed
-	command    []string // runs the app directly, with placeholders for its folder and port
-}
-
-var (
-	python = framework{"Shiny for Python", "app.py", []string{"python3", "-c", "import shiny"},
-		[]string{"python3", "-m", "shiny", "run", "--log-level=warning", "--no-dev-mode", "--port={port}", "{dir}/app.py"}}
-	shinyR = framework{"Shiny for R", "app.R", []string{"Rscript", "-e", "library(shiny)"},
-		[]string{"Rscript", "-e", "shiny::runApp('{dir}', port = {port})"}}
-	streamlit = framework{"Streamlit", "streamlit_app.py", []string{"python3", "-c", "import streamlit"},
-		[]string{"python3", "-m", "streamlit", "run", "{dir}/streamlit_app.py", "--server.address=127.0.0.1", "--server.port={port}",
-			"--server.headless=true", "--server.fileWatcherType=none", "--browser.gatherUsageStats=false"}}
-)
-
-func (f framework) installed(ctx context.Context) bool {
-	return exec.CommandContext(ctx, f.check[0], f.check[1:]...).Run() == nil
-}
-
-func (f framework) skipped(goal string) report.Goal {
-	return report.Goal{Name: goal, Skipped: fmt.Sprintf("%s on the PATH does not have %s", f.check[0], f.name)}
-}
 
 // bench holds the options and the results of a run.
 type bench struct {
 	*report.Run
-	shiny              framework // used by all cases but page
+	shiny              framework.Framework // used by all cases but page
 	warmUp, time, stay time.Duration
 	seed               uint64
 	megabytes          int
@@ -75,7 +50,7 @@ var cases = []benchCase{
 
 // Run runs the benchmark. Each case has its own agent and engine.
 func Run(ctx context.Context, args []string, out, progress io.Writer) (err error) {
-	b := &bench{shiny: python}
+	b := &bench{shiny: framework.ShinyPython()}
 	var only string
 	var inR bool
 	b.Run, err = report.Parse(ctx, "apps", args, out, progress, func(f *flag.FlagSet) {
@@ -99,12 +74,12 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		return err
 	}
 	if inR {
-		b.shiny = shinyR
+		b.shiny = framework.ShinyR()
 	}
-	installed := b.shiny.installed(ctx)
+	installed := b.shiny.Installed(ctx)
 	for _, c := range chosen {
 		if !installed && c.name != "page" {
-			b.goals = append(b.goals, b.shiny.skipped(c.name))
+			b.goals = append(b.goals, b.shiny.Skipped(c.name))
 			continue
 		}
 		b.Say("%s", c.name)
@@ -112,7 +87,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 	}
-	return b.Finish([]string{b.shiny.name + ", on one node"}, b.tables, b.goals...)
+	return b.Finish([]string{b.shiny.Name + ", on one node"}, b.tables, b.goals...)
 }
 
 // choose returns the cases that --only names, or all if it is empty.

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/scripts/bench/framework"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/kit/report"
 )
@@ -54,9 +55,9 @@ func weigh(ctx context.Context, t target) (w weight, err error) {
 // page measures the first visit to an app of each framework.
 func (b *bench) page(ctx context.Context, s *site) error {
 	rows := [][]string{{"page: with its scripts and styles", "KB direct", "KB usher", "ms direct", "ms usher"}}
-	for i, f := range []framework{python, shinyR, streamlit} {
-		if !f.installed(ctx) {
-			b.goals = append(b.goals, f.skipped("page: "+f.name))
+	for i, f := range []framework.Framework{framework.ShinyPython(), framework.ShinyR(), framework.Streamlit()} {
+		if !f.Installed(ctx) {
+			b.goals = append(b.goals, f.Skipped("page: "+f.Name))
 			continue
 		}
 		direct, usher, err := s.both(ctx, f, "page"+strconv.Itoa(i))
@@ -69,14 +70,14 @@ func (b *bench) page(ctx context.Context, s *site) error {
 			return err
 		}
 		if w.pageGzipped && !base.pageGzipped {
-			return fmt.Errorf("usher has compressed the page of %s", f.name)
+			return fmt.Errorf("usher has compressed the page of %s", f.Name)
 		}
 		rows = append(rows, []string{
-			f.name, fmt.Sprintf("%.0f", base.kilobytes), fmt.Sprintf("%.0f", w.kilobytes),
+			f.Name, fmt.Sprintf("%.0f", base.kilobytes), fmt.Sprintf("%.0f", w.kilobytes),
 			strconv.FormatInt(base.took.Milliseconds(), 10), strconv.FormatInt(w.took.Milliseconds(), 10),
 		})
 		b.goals = append(b.goals, report.Goal{
-			Name: "page: uncompressed scripts and styles, " + f.name, Value: float64(w.plain), Note: fmt.Sprintf("%d if run directly", base.plain),
+			Name: "page: uncompressed scripts and styles, " + f.Name, Value: float64(w.plain), Note: fmt.Sprintf("%d if run directly", base.plain),
 		})
 	}
 	b.table(rows...)

@@ -4,10 +4,8 @@ package apps
 
 import (
 	"context"
-	"embed"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/scripts/bench/framework"
 	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
@@ -23,9 +22,6 @@ const (
 	host   = "apps.example"
 	within = 5 * time.Minute // a guard against a step that never ends
 )
-
-//go:embed files
-var files embed.FS
 
 var errRejected = errors.New("the engine rejects the app")
 
@@ -93,14 +89,12 @@ func (s *site) usher(ctx context.Context, args ...string) error {
 func (s *site) folder(name string) string { return filepath.Join(s.dir, "author", name) }
 
 // write writes an app's main file and its usher-app.yaml.
-func (s *site) write(f framework, name, settings string) error {
-	code, err := files.ReadFile("files/" + f.file)
-	return errors.Join(err, os.MkdirAll(s.folder(name), 0o700), os.WriteFile(filepath.Join(s.folder(name), f.file), code, 0o600),
-		os.WriteFile(filepath.Join(s.folder(name), "usher-app.yaml"), []byte(settings), 0o600))
+func (s *site) write(f framework.Framework, name, settings string) error {
+	return errors.Join(f.Write(s.folder(name)), os.WriteFile(filepath.Join(s.folder(name), "usher-app.yaml"), []byte(settings), 0o600))
 }
 
 // deploy uploads an app without starting it, and waits until the engine has it.
-func (s *site) deploy(ctx context.Context, f framework, name, settings string) (target, error) {
+func (s *site) deploy(ctx context.Context, f framework.Framework, name, settings string) (target, error) {
 	if err := errors.Join(s.write(f, name, settings), s.usher(ctx, "file", "put", s.folder(name), "apps/")); err != nil {
 		return target{}, err
 	}
@@ -121,23 +115,19 @@ func (s *site) deploy(ctx context.Context, f framework, name, settings string) (
 }
 
 // direct runs an app without usher, and waits until it listens.
-func (s *site) direct(ctx context.Context, f framework) (target, error) {
+func (s *site) direct(ctx context.Context, f framework.Framework) (target, error) {
 	name := "direct-" + strconv.Itoa(len(s.directs))
 	at, err := cluster.FreePorts(ctx, 1)
 	if err = errors.Join(err, s.write(f, name, "")); err != nil {
 		return target{}, err
 	}
-	_, port, _ := net.SplitHostPort(at[0]) // FreePorts returns valid addresses
-	p := &cluster.Process{Name: name, Log: filepath.Join(s.dir, name+".log"), Env: s.environment()}
-	for _, word := range f.command {
-		p.Args = append(p.Args, strings.NewReplacer("{dir}", s.folder(name), "{port}", port).Replace(word))
-	}
+	p := &cluster.Process{Name: name, Log: filepath.Join(s.dir, name+".log"), Env: s.environment(), Args: f.Command(s.folder(name), at[0])}
 	s.directs = append(s.directs, p)
 	return target{at[0], "/"}, p.StartAt(ctx, at[0])
 }
 
 // both runs an app directly, and deploys it with default settings.
-func (s *site) both(ctx context.Context, f framework, name string) (direct, usher target, err error) {
+func (s *site) both(ctx context.Context, f framework.Framework, name string) (direct, usher target, err error) {
 	if direct, err = s.direct(ctx, f); err != nil {
 		return direct, usher, err
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/scripts/bench/framework"
 )
 
 const (
@@ -156,11 +157,7 @@ func (u *user) begin(ctx context.Context) error {
 	if err := u.connect(ctx, "new"); err != nil {
 		return err
 	}
-	return u.exchange(ctx, "init", "0 0", map[string]any{
-		"unused": 5, ".clientdata_output_answer_hidden": false, ".clientdata_pixelratio": 1, ".clientdata_singletons": "",
-		".clientdata_url_protocol": "http:", ".clientdata_url_hostname": host, ".clientdata_url_port": "",
-		".clientdata_url_pathname": u.page.Path, ".clientdata_url_search": "", ".clientdata_url_hash": "", ".clientdata_url_hash_initial": "",
-	})
+	return u.exchange(ctx, framework.Question{})
 }
 
 // read receives the app's answers. It runs between questions too, because the server closes a WebSocket that ignores its pings.
@@ -179,9 +176,8 @@ func (u *user) read(ctx context.Context) {
 			continue
 		}
 		u.got++
-		var message struct{ Values struct{ Answer string } }
-		if json.Unmarshal(text, &message) == nil && message.Values.Answer != "" { // R sends an empty list if there are no values.
-			u.answers <- message.Values.Answer // There is room, because each question has one answer.
+		if answer, done := (framework.Shiny{}).Decode(text); done {
+			u.answers <- answer // There is room, because each question has one answer.
 		}
 	}
 }
@@ -189,15 +185,14 @@ func (u *user) read(ctx context.Context) {
 // ask changes an input, which blocks the process for the given time. It returns when the output has changed.
 func (u *user) ask(ctx context.Context, block time.Duration) error {
 	u.asked++
-	return u.exchange(ctx, "update", fmt.Sprintf("%d %g", u.asked, block.Seconds()), map[string]any{})
+	return u.exchange(ctx, framework.Question{Serial: u.asked, Block: block})
 }
 
-func (u *user) exchange(ctx context.Context, method, question string, inputs map[string]any) error {
+func (u *user) exchange(ctx context.Context, question framework.Question) error {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	inputs["question"] = question
-	text, err := json.Marshal(map[string]any{"method": method, "data": inputs})
-	if err = errors.Join(err, u.socket.Write(ctx, websocket.MessageText, text)); err != nil {
+	kind, text := framework.Shiny{}.Encode(u.page, question)
+	if err := u.socket.Write(ctx, kind, text); err != nil {
 		return err
 	}
 	select {
@@ -206,7 +201,7 @@ func (u *user) exchange(ctx context.Context, method, question string, inputs map
 	case answer, ok := <-u.answers:
 		if !ok {
 			return fmt.Errorf("the WebSocket has closed: %w", u.failure)
-		} else if answer != question {
+		} else if answer != question.String() {
 			return fmt.Errorf("the app answered %q to %q", answer, question)
 		}
 		return nil

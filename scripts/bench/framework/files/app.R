@@ -6,7 +6,7 @@ shinyApp(
   function(input, output) {
     output$answer <- renderText({
       Sys.sleep(as.numeric(strsplit(input$question, " ")[[1]][[2]]))
-      input$question
+      paste0(input$question, Sys.getenv("BENCH_SIGNATURE"))
     })
   }
 )

@@ -1,4 +1,5 @@
 # The question is a serial number and the seconds for which the process is blocked. Sleeping leaves the processors to the other servers.
+import os
 import time
 
 from shiny import App, Inputs, Outputs, Session, render, ui
@@ -9,7 +10,7 @@ def server(input: Inputs, output: Outputs, session: Session) -> None:
     def answer() -> str:
         question: str = input.question()
         time.sleep(float(question.split()[1]))
-        return question
+        return question + os.environ.get("BENCH_SIGNATURE", "")
 
 
 app: App = App(

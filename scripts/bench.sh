@@ -49,12 +49,17 @@ Usage:
   bench.sh door --signed-in --work get-1k --rounds 10
       the added cost of sign-in, grants and passing the user's identity to engines, compared with the same build
       without these features
-  bench.sh placement [--seeds N] [--time DURATION] [--warm-up DURATION] [--only NAME,...] [--rate N]
-      how long identical users wait behind usher and behind HAProxy's leastconn and roundrobin, with four engines and
-      three doors; twenty minutes on two cores. Scenarios and seeds run at the same time, up to about --rate requests
-      a second (500 for each core). A run on a machine that was too busy fails without a verdict
-      scenarios: equal, slow, reload, workers, websocket, shared, floating (shared, with all users at one door).
-      The last two need permission to create a network namespace
+  bench.sh placement [--only NAME,...] [--seeds N] [--time DURATION] [--warm-up DURATION] [--rate N] [--cores N] [--against BINARY]...
+      how long identical users wait behind usher and behind HAProxy; half an hour on two cores. Scenarios and seeds run
+      at the same time. A run on a machine that was too busy fails without a verdict
+      mocks: four mock engines and three doors, beside leastconn and roundrobin; twenty minutes, at up to about --rate
+             requests a second (500 for each core). Scenarios: equal, slow, reload, workers, websocket, shared,
+             floating (shared, with all users at one door)
+      real: three servers of streamlit, shiny-r or shiny-python beside leastconn; ten minutes and 5 GB of memory, on up
+            to about --cores cores (0.8 for each, up to 3.2). Each framework has the scenarios equal, slow and added.
+            Select them as in streamlit, real-slow or streamlit-slow. Each --against adds a build of usher to these
+            scenarios, without goals. micromamba installs the frameworks into the cache; without it, PATH must have them
+      shared, floating and real need permission to create a network namespace
   bench.sh apps [--only NAME,...] [--r] [--warm-up DURATION] [--time DURATION] [--stay DURATION] [--seed N] [--megabytes N]
       Shiny apps behind usher, compared with the same apps run directly; six minutes, and 5 GB of memory. Uses
       python3 with Shiny and Streamlit, and Rscript with Shiny, from PATH. --r measures R instead of Python
@@ -170,6 +175,7 @@ measure() {
       ;;
     placement)
       if find_haproxy; then with=(--haproxy "$found" --libraries "$libraries"); fi
+      if [[ $* != *-only* || $* =~ real|streamlit|shiny ]]; then add_frameworks; fi
       # Engines at a loopback address are never shared, so these get another one, which exists only in the run's own network.
       enter=(unshare --map-root-user --net sh -c 'ip link set lo up && ip address add 10.0.0.9/32 dev lo && exec "$@"' sh)
       if "${enter[@]}" true; then with+=(--shared-host 10.0.0.9); else enter=(); fi

@@ -59,6 +59,14 @@ add_conda() {
   PATH=$PATH:$own/bin
 }
 
+# add_frameworks provides the pinned releases of Shiny, Streamlit and others. Their python3 and Rscript go first on PATH.
+add_frameworks() {
+  local pins=scripts/e2e/applications/frameworks.txt name
+  name=frameworks-$(cksum <"$pins" | cut -d ' ' -f 1)
+  add_conda "$name" --file "$pins"
+  PATH=$cache/$name/bin:$PATH
+}
+
 # build_usher FLAG... builds usher into $work with the release flags, unless USHER_BINARY names a binary. It sets
 # $binary to the path, and $tree to a description of the source.
 build_usher() {

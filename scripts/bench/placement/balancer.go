@@ -25,9 +25,9 @@ const (
 
 var balancerNames = [balancerCount]string{"usher", "leastconn, 3 proxies", "leastconn, 1 proxy", "roundrobin, 3 proxies"}
 
-// haproxyConfig takes the address and the algorithm. Its health checks are usher's default probes, and "option persist"
+// haproxyTemplate takes the address, the algorithm and the probe's path. Its health checks are usher's probes, and "option persist"
 // keeps existing sessions on an engine that fails them, as usher does.
-const haproxyConfig = `global
+const haproxyTemplate = `global
     maxconn 2000
     nbthread 1
 defaults
@@ -42,7 +42,7 @@ listen door
     balance %s
     cookie engine insert indirect nocache
     option persist
-    option httpchk GET /
+    option httpchk GET %s
     http-check expect status 100-499
     default-server check inter 2s fall 3 rise 2
 `
@@ -134,14 +134,19 @@ func shareEngines(ctx context.Context, c *cluster.Cluster, engines []*engine) er
 	if _, err := c.Agents[0].Client.PutApplication(ctx, "bench", spec); err != nil {
 		return fmt.Errorf("add the shared engines: %w", err)
 	}
+	return awaitHealthy(ctx, c, len(engines))
+}
+
+// awaitHealthy waits until every door finds the given number of engines healthy.
+func awaitHealthy(ctx context.Context, c *cluster.Cluster, engines int) error {
 	return cluster.Until(ctx, responseTimeout, "the shared engines are healthy", func(ctx context.Context) error {
 		for _, a := range c.Agents {
 			status, err := a.Client.Status(ctx, api.Stale())
 			if err != nil {
 				return err
 			}
-			if status.Counts.EnginesHealthy != len(engines) {
-				return fmt.Errorf("%s knows of %d healthy engines, not %d", a.Name, status.Counts.EnginesHealthy, len(engines))
+			if status.Counts.EnginesHealthy != engines {
+				return fmt.Errorf("%s knows of %d healthy engines, not %d", a.Name, status.Counts.EnginesHealthy, engines)
 			}
 		}
 		return nil
@@ -152,23 +157,45 @@ func (b *benchmark) startHAProxy(ctx context.Context, s *deployment, dir, algori
 	if s.doors, err = cluster.FreePorts(ctx, proxies); err != nil {
 		return err
 	}
+
+	var engines []string
+	for _, e := range s.engines {
+		engines = append(engines, e.address)
+	}
+
 	for i, door := range s.doors {
-		config := fmt.Appendf(nil, haproxyConfig, door, algorithm)
-		for n, e := range s.engines {
-			config = fmt.Appendf(config, "    server e%d %s cookie e%[1]d\n", n, e.address)
-		}
 		file := filepath.Join(dir, fmt.Sprintf("haproxy%d.cfg", i))
-		if err := os.WriteFile(file, config, 0o600); err != nil {
-			return err
-		}
-		p := &cluster.Process{Name: "haproxy", Args: []string{b.haproxy, "-db", "-f", file}, Log: file + ".log",
-			Env: []string{"LD_LIBRARY_PATH=" + b.libraries}}
-		if err := p.StartAt(ctx, door); err != nil {
+		p, err := b.runHAProxy(ctx, file, haproxyConfig(door, algorithm, "/", engines, len(engines)), door)
+		if err != nil {
 			return err
 		}
 		s.processes = append(s.processes, p)
 	}
 	return nil
+}
+
+// haproxyConfig returns a configuration in which only the first inUse servers are enabled.
+func haproxyConfig(door, algorithm, probe string, servers []string, inUse int) []byte {
+	config := fmt.Appendf(nil, haproxyTemplate, door, algorithm, probe)
+	for n, address := range servers {
+		state := "enabled"
+		if n >= inUse {
+			state = "disabled"
+		}
+		config = fmt.Appendf(config, "    server e%d %s cookie e%[1]d %[3]s\n", n, address, state)
+	}
+	return config
+}
+
+// runHAProxy writes config to file, starts HAProxy with it, and waits until door accepts connections.
+func (b *benchmark) runHAProxy(ctx context.Context, file string, config []byte, door string) (*cluster.Process, error) {
+	if err := os.WriteFile(file, config, 0o600); err != nil {
+		return nil, err
+	}
+
+	p := &cluster.Process{Name: "haproxy", Args: []string{b.haproxy, "-db", "-f", file}, Log: file + ".log",
+		Env: []string{"LD_LIBRARY_PATH=" + b.libraries}}
+	return p, p.StartAt(ctx, door)
 }
 
 func (s *deployment) close() (err error) {

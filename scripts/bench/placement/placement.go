@@ -2,11 +2,13 @@
 
 // Package placement measures how long identical users wait behind usher and behind HAProxy.
 //
-// Each scenario, seed and balancer has its own proxies and its own four engines. The engines sleep instead of
-// computing, so many of these deployments can run at once without affecting each other.
+// Each scenario, seed and balancer has its own proxies and its own engines. The engines sleep instead of
+// computing, so many of these deployments can run at once without affecting each other. They are either four mocks
+// in this process, or three real servers of Streamlit or Shiny, for which the files named real*.go have the code.
 package placement
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -14,6 +16,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -38,77 +41,147 @@ type benchmark struct {
 	*report.Run
 	haproxy, libraries string
 	sharedHost         string
-	warmUp, length     time.Duration
 
-	waits     map[string][][balancerCount]durations // by scenario and seed
-	driverSet atomic.Bool
+	// These are for mocks.
+	warmUp, length time.Duration
+	seeds, rate    int
+	waits          map[string][][balancerCount]durations // by scenario and seed
+	driverSet      atomic.Bool
+
+	// These are for real servers.
+	maxCores float64
+	arms     []arm
+
+	findings
+}
+
+// findings are the parts of the report.
+type findings struct {
+	facts   []string
+	tables  []report.Table
+	goals   []report.Goal
+	tooBusy bool // the machine was too busy for some verdict
 }
 
 // Run is bench.sh placement. It returns report.ErrMissed if usher misses a goal.
-func Run(ctx context.Context, args []string, out, progress io.Writer) (err error) {
+func Run(ctx context.Context, args []string, out, progress io.Writer) error {
 	b := &benchmark{waits: map[string][][balancerCount]durations{}}
-	var seeds, rate int
+	mocks, reals, err := b.parse(ctx, args, out, progress)
+	if err != nil {
+		return err
+	}
+	if b.haproxy == "" {
+		return errors.New("cannot compare without HAProxy; install it")
+	}
+
+	isShared := func(s scenario) bool { return s.shared }
+	needsNamespace := len(reals) > 0 || slices.ContainsFunc(mocks, isShared)
+	if b.sharedHost == "" && needsNamespace {
+		b.Say("SKIPPED: the scenarios shared, floating and real need ip, and permission to create a network namespace")
+		mocks = slices.DeleteFunc(mocks, isShared)
+		reals = nil
+	}
+	if len(mocks)+len(reals) == 0 {
+		return errors.New("none of the chosen scenarios can run here")
+	}
+
+	if err := b.runMocks(ctx, mocks); err != nil {
+		return err
+	}
+	if err := b.runReal(ctx, reals); err != nil {
+		return err
+	}
+
+	err = b.Finish(b.facts, b.tables, b.goals...)
+	if err == nil && b.tooBusy {
+		return errors.New("the machine was too busy for a verdict; stop other work, or lower --rate for mocks and --cores for real servers")
+	}
+	return err
+}
+
+// parse sets the options from the command line, and returns the chosen scenarios.
+func (b *benchmark) parse(ctx context.Context, args []string, out, progress io.Writer) (mocks []scenario, reals []realScenario, err error) {
+	var seeds int
+	var length, warmUp time.Duration
 	var only string
+	var against []string
 	if b.Run, err = report.Parse(ctx, "placement", args, out, progress, func(f *flag.FlagSet) {
 		f.StringVar(&b.haproxy, "haproxy", "", "the HAProxy binary")
 		f.StringVar(&b.libraries, "libraries", "", "LD_LIBRARY_PATH for HAProxy")
 		f.StringVar(&b.sharedHost, "shared-host", "", "a local address outside 127.0.0.0/8, for shared engines")
-		f.IntVar(&seeds, "seeds", 5, "number of seeds whose samples are pooled")
-		f.DurationVar(&b.length, "time", 75*time.Second, "measured time")
-		f.DurationVar(&b.warmUp, "warm-up", 30*time.Second, "time before the measurement; the default covers placement.slow_start")
+		f.IntVar(&seeds, "seeds", 0, "number of seeds whose samples are pooled; 0 leaves it to the scenario")
+		f.DurationVar(&length, "time", 0, "measured time; 0 leaves it to the scenario")
+		f.DurationVar(&warmUp, "warm-up", 0, "time before the measurement; 0 leaves it to the scenario")
 		f.StringVar(&only, "only", "", "scenarios, separated by commas")
-		f.IntVar(&rate, "rate", ratePerCore*runtime.NumCPU(), "requests per second that the machine may be given")
+		f.IntVar(&b.rate, "rate", ratePerCore*runtime.NumCPU(), "requests per second that the machine may be given for mocks")
+		f.Float64Var(&b.maxCores, "cores", defaultCores(), "cores that the scenarios with real servers may keep busy")
+		f.Func("against", "a further build of usher for the scenarios with real servers; may be repeated", func(binary string) error {
+			against = append(against, binary)
+			_, err := exec.LookPath(binary)
+			return err
+		})
 	}); err != nil {
-		return err
+		return nil, nil, err
 	}
-	chosen, err := choose(only)
-	switch {
-	case err != nil:
-		return err
-	case seeds < 1 || rate < 1 || b.length < time.Second || b.warmUp < 0:
-		return fmt.Errorf("%w: --seeds and --rate must be at least 1, --time at least 1s, and --warm-up at least 0s", report.ErrUsage)
-	case b.haproxy == "":
-		return errors.New("cannot compare without HAProxy; install it")
+
+	b.seeds = cmp.Or(seeds, 5)
+	b.length = cmp.Or(length, 75*time.Second)
+	b.warmUp = cmp.Or(warmUp, 30*time.Second) // This covers placement.slow_start.
+	if min(b.seeds, b.rate) < 1 || b.maxCores <= 0 || min(b.length, b.warmUp) < time.Second {
+		return nil, nil, fmt.Errorf("%w: --seeds, --rate and --cores must be positive, and --time and --warm-up at least 1s",
+			report.ErrUsage)
 	}
-	isShared := func(s scenario) bool { return s.shared }
-	if b.sharedHost == "" && slices.ContainsFunc(chosen, isShared) {
-		b.Say("SKIPPED: the scenarios shared and floating need ip, and permission to create a network namespace")
-		chosen = slices.DeleteFunc(chosen, isShared)
+
+	b.arms = []arm{peerArm: {label: "leastconn"}}
+	for _, binary := range slices.Concat([]string{b.Binary}, against) {
+		b.arms = append(b.arms, arm{label: filepath.Base(binary), binary: binary})
 	}
+
+	mocks, reals, err = choose(only)
+	for i := range reals {
+		reals[i].seeds = cmp.Or(seeds, reals[i].seeds)
+		reals[i].warmUp = cmp.Or(warmUp, reals[i].warmUp)
+		reals[i].length = cmp.Or(length, reals[i].length)
+	}
+	return mocks, reals, err
+}
+
+// runMocks runs the scenarios with mock engines, and adds their results to the report.
+func (b *benchmark) runMocks(ctx context.Context, chosen []scenario) error {
 	if len(chosen) == 0 {
-		return errors.New("none of the chosen scenarios can run here")
+		return nil
 	}
+
 	var trials []trial
 	for _, s := range chosen {
-		b.waits[s.name] = make([][balancerCount]durations, seeds)
-		for seed := 1; seed <= seeds; seed++ {
+		b.waits[s.name] = make([][balancerCount]durations, b.seeds)
+		for seed := 1; seed <= b.seeds; seed++ {
 			trials = append(trials, trial{s, seed})
 		}
 	}
 	worst := conditions{idle: 1}
-	all := batches(trials, float64(rate)/balancerCount)
+	all := batches(trials, float64(b.rate)/balancerCount)
 	for i, batch := range all {
 		b.Say("batch %d of %d: starting %d clusters and their HAProxy peers", i+1, len(all), len(batch))
 		c, err := b.runBatch(ctx, batch)
 		if err != nil {
 			return err
 		}
-		b.Say("  %s", c)
-		worst = conditions{lateness: max(worst.lateness, c.lateness), idle: min(worst.idle, c.idle)}
+		b.Say("  %s", c.describe(mockLimits()))
+		worst = worst.worse(c)
 	}
 	settings := "usher has default settings"
 	if b.driverSet.Load() {
 		settings = "usher has default settings, except for engine.driver usher for engines that have an agent"
 	}
 	table, goals := results(chosen, b.pooled(), worst)
-	err = b.Finish([]string{
-		fmt.Sprintf("seeds pooled: %d, each measured for %s after a warm-up of %s; no request failed", seeds, b.length, b.warmUp),
-		settings, "in the worst batch, " + worst.String(),
-	}, []report.Table{table, b.spread(chosen)}, goals...)
-	if err == nil && worst.tooBusy() {
-		return errors.New("the machine was too busy for a verdict; stop other work, or lower --rate")
-	}
-	return err
+	b.tables = append(b.tables, table, b.spread(chosen))
+	b.goals = append(b.goals, goals...)
+	b.tooBusy = worst.tooBusy(mockLimits())
+	b.facts = append(b.facts,
+		fmt.Sprintf("mocks: %d seeds pooled, each measured for %s after a warm-up of %s; no request failed", b.seeds, b.length, b.warmUp),
+		settings, "in the worst batch, "+worst.describe(mockLimits()))
+	return nil
 }
 
 // pooled returns the waits of each scenario, with all seeds together.
@@ -143,19 +216,24 @@ func (b *benchmark) spread(chosen []scenario) report.Table {
 	return table
 }
 
-// choose returns the scenarios in a comma-separated list, or all of them if the list is empty.
-func choose(list string) ([]scenario, error) {
-	all := scenarios()
-	if list == "" {
-		return all, nil
+// choose returns the scenarios that a comma-separated list selects, or all of them if the list is empty.
+func choose(list string) (mocks []scenario, reals []realScenario, _ error) {
+	words := strings.Split(cmp.Or(list, "mocks,real"), ",")
+	var known []string
+	isChosen := func(names ...string) bool {
+		known = append(known, names...)
+		return slices.ContainsFunc(names, func(name string) bool { return slices.Contains(words, name) })
 	}
-	names := strings.Split(list, ",")
-	for _, name := range names {
-		if !slices.ContainsFunc(all, func(s scenario) bool { return s.name == name }) {
-			return nil, fmt.Errorf("%w: --only: there is no scenario %q", report.ErrUsage, name)
+
+	mocks = slices.DeleteFunc(scenarios(), func(s scenario) bool { return !isChosen(s.name, "mocks") })
+	reals = slices.DeleteFunc(realScenarios(), func(s realScenario) bool { return !isChosen(s.names()...) })
+
+	for _, word := range words {
+		if !slices.Contains(known, word) {
+			return nil, nil, fmt.Errorf("%w: --only: there is no scenario %q", report.ErrUsage, word)
 		}
 	}
-	return slices.DeleteFunc(all, func(s scenario) bool { return !slices.Contains(names, s.name) }), nil
+	return mocks, reals, nil
 }
 
 // runBatch runs the trials at the same time, behind all balancers. It stops at the first failed request.
@@ -202,7 +280,7 @@ func (b *benchmark) runBatch(ctx context.Context, trials []trial) (c conditions,
 			})
 		}
 	}
-	if c.idle, err = b.watch(ctx, w); err != nil {
+	if c.idle, err = watch(ctx, w, b.Say); err != nil {
 		return c, err
 	}
 	wg.Wait()
@@ -211,7 +289,7 @@ func (b *benchmark) runBatch(ctx context.Context, trials []trial) (c conditions,
 }
 
 // watch shows progress until the window ends, and returns the machine's idle share within the window.
-func (b *benchmark) watch(ctx context.Context, w window) (float64, error) {
+func watch(ctx context.Context, w window, say func(string, ...any)) (float64, error) {
 	now, err := readProcessor(ctx)
 	var first processorTime // of the current phase
 	for i, end := range []time.Duration{w.from, w.to} {
@@ -221,7 +299,7 @@ func (b *benchmark) watch(ctx context.Context, w window) (float64, error) {
 			}
 			before := now
 			now, err = readProcessor(ctx)
-			b.Say("  %s of %s, %s, machine %.0f %% idle", time.Since(w.start).Round(time.Second), w.to,
+			say("  %s of %s, %s, machine %.0f %% idle", time.Since(w.start).Round(time.Second), w.to,
 				[]string{"warming up", "measuring"}[i], 100*now.idleSince(before))
 		}
 	}
@@ -248,11 +326,10 @@ func (t processorTime) idleSince(before processorTime) float64 {
 const (
 	tie        = 2 * time.Millisecond // tolerance when both balancers are at the minimum possible wait
 	floorRange = 5 * time.Millisecond // what proxies and timers may add to a service time
-
-	// Beyond these limits the machine, not the balancer, may have caused the waits.
-	maxLateness = 20 * time.Millisecond // at p99
-	minIdle     = 0.2
 )
+
+// mockLimits returns the conditions beyond which the machine, not the balancer, may have caused the waits for mock engines.
+func mockLimits() conditions { return conditions{lateness: 20 * time.Millisecond, idle: 0.2} }
 
 // durations collects samples. It is safe for concurrent use.
 type durations struct {
@@ -279,11 +356,19 @@ type conditions struct {
 	idle     float64       // share of the CPU time
 }
 
-func (c conditions) tooBusy() bool { return c.lateness > maxLateness || c.idle < minIdle }
+// worse returns the worse of each figure.
+func (c conditions) worse(other conditions) conditions {
+	return conditions{lateness: max(c.lateness, other.lateness), idle: min(c.idle, other.idle)}
+}
 
-func (c conditions) String() string {
+// tooBusy reports whether the machine was too busy for a verdict.
+func (c conditions) tooBusy(limit conditions) bool {
+	return c.lateness > limit.lateness || c.idle < limit.idle
+}
+
+func (c conditions) describe(limit conditions) string {
 	return fmt.Sprintf("timers were %.1f ms late at p99 (limit %s), and the machine was %.0f %% idle (at least %.0f %% needed)",
-		report.Milliseconds(c.lateness), maxLateness, 100*c.idle, 100*minIdle)
+		report.Milliseconds(c.lateness), limit.lateness, 100*c.idle, 100*limit.idle)
 }
 
 // goal compares usher's wait at percentile p with peer, the shorter wait of the two HAProxy leastconn setups.
@@ -300,7 +385,7 @@ func goal(s scenario, p int, ours, peer time.Duration, c conditions) report.Goal
 	default:
 		g.Limit, g.Note = math.Nextafter(1, 0), "must be below 1"
 	}
-	if c.tooBusy() {
+	if c.tooBusy(mockLimits()) {
 		g.Skipped = "the machine was too busy"
 	}
 	return g

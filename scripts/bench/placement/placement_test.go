@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
@@ -132,10 +133,30 @@ func TestSharedEnginesMustBeatLeastconnByAMargin(t *testing.T) {
 }
 
 func TestOnlyFlagSelectsKnownScenarios(t *testing.T) {
-	if got, err := choose("workers,slow,slow"); err != nil || len(got) != 2 || got[0].name != "slow" || got[1].name != "workers" {
-		t.Errorf("choose(workers,slow,slow) = %v, %v, want slow and workers", got, err)
+	for list, want := range map[string]string{
+		"workers,slow,slow":            "slow workers",
+		"mocks":                        "equal slow reload workers websocket shared floating",
+		"shiny-r":                      "shiny-r-equal shiny-r-added shiny-r-slow",
+		"real-slow":                    "streamlit-slow shiny-r-slow shiny-python-slow",
+		"shiny-python-added,websocket": "websocket shiny-python-added",
+	} {
+		mocks, reals, err := choose(list)
+		var names []string
+		for _, s := range mocks {
+			names = append(names, s.name)
+		}
+		for _, s := range reals {
+			names = append(names, s.name())
+		}
+		if got := strings.Join(names, " "); got != want || err != nil {
+			t.Errorf("choose(%q) = %q, %v, want %q", list, got, err, want)
+		}
 	}
-	if _, err := choose("slow,fast"); !errors.Is(err, report.ErrUsage) {
+
+	if mocks, reals, err := choose(""); len(mocks) != 7 || len(reals) != 9 || err != nil {
+		t.Errorf("the default has %d and %d scenarios and the error %v, want 7 and 9", len(mocks), len(reals), err)
+	}
+	if _, _, err := choose("slow,fast"); !errors.Is(err, report.ErrUsage) {
 		t.Errorf("an unknown scenario gave %v, want a usage error", err)
 	}
 }

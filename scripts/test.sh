@@ -28,7 +28,7 @@ proxies       all  nginx, HAProxy, Caddy and Traefik in front of the doors
 address       all  the DNS server behind Unbound, and a floating address with keepalived
 edge          all  two edges in a DMZ, with a firewall, uploads, outages, sign-in, and killed doors and edges
 applications  all  Jupyter, Shiny and Streamlit behind the doors
-frameworks    all  each kind of app in Chromium, its saves and jobs through deployments and drains, and builds with uv and renv
+frameworks    all  each kind of app in Chromium, its saves and jobs through deployments and drains, builds with uv and renv, and reloads
 qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js; reloads that pass QVD files
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
 providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
@@ -158,7 +158,7 @@ step_smoke() {
 }
 
 # These tests of scripts/e2e need the programs that only the step frameworks provides.
-framework_tests='TestEveryJobFinishesAndEveryClientGetsTheNewVersion|TestEverySaveLastsOrFailsVisibly'
+framework_tests='TestEveryJobFinishesAndEveryClientGetsTheNewVersion|TestEverySaveLastsOrFailsVisibly|TestUsersLeaveASlowOrBrokenServerAndLoseNothing'
 
 step_tests() {
   local own_steps='/(scripts/e2e/monitoring|agent/engine/apps)$'
@@ -170,12 +170,9 @@ step_tests() {
 step_frameworks() {
   # shellcheck source=scripts/kit/debian.sh
   source scripts/kit/debian.sh
-  local pins=scripts/e2e/applications/frameworks.txt name
-  name=frameworks-$(cksum <"$pins" | cut -d ' ' -f 1)
-  add_conda "$name" --file "$pins"
-  # The tests run python3 and Rscript, so the system's must not come first.
-  PATH=$cache/$name/bin:$PATH USHER_TESTS=slow,e2e gotest ./agent/engine/apps
-  PATH=$cache/$name/bin:$PATH USHER_TESTS=e2e gotest -run "$framework_tests" ./scripts/e2e
+  add_frameworks
+  USHER_TESTS=slow,e2e gotest ./agent/engine/apps
+  USHER_TESTS=e2e gotest -run "$framework_tests" ./scripts/e2e
 }
 
 step_simulations() {

@@ -350,7 +350,6 @@ func TestWebSocketCountsOnceAtItsHandshake(t *testing.T) {
 	onEveryPath(t, func(s *testCluster, at, owner *node) {
 		b := s.severalAt(at, owner, 1)[0]
 		defer b.closeConnections()
-		before := owner.door.Loads()[0].Outcomes
 
 		upgrade := []string{
 			"Connection", "Upgrade", "Upgrade", "websocket", "Sec-WebSocket-Version", "13", "Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ==",
@@ -360,14 +359,14 @@ func TestWebSocketCountsOnceAtItsHandshake(t *testing.T) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			c, _, _ := http.NewResponseController(w).Hijack()
 			_, _ = io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"+
-				"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n")
+				"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n\x88\x02\x03\xe8") // with a close frame
 			_ = c.Close()
 		})
 		a, _ := b.do(at, http.MethodGet, "/socket", "", upgrade...) // The tunnel ends at once.
 
 		synctest.Wait()
-		if got := owner.door.Loads()[0].Outcomes; a.status != 101 || got.Requests != before.Requests+2 || got.Failures != 1 {
-			t.Errorf("after a refused handshake and one with status %d, the engine has %+v, want 2 more requests and 1 failure", a.status, got)
+		if got := owner.door.Loads()[0].Sockets; a.status != 101 || got.Requests != 2 || got.Failures != 1 {
+			t.Errorf("after a refused handshake and one with status %d, the engine has %+v, want 2 WebSockets and 1 failure", a.status, got)
 		}
 	})
 }

@@ -22,7 +22,7 @@ func TestPagesSayWhatUsersGot(t *testing.T) {
 	failing := fakeAPI{
 		"GET /v1/status": warned, "GET /v1/nodes": nodes, "GET /v1/engines": engines,
 		"GET /v1/application-status": api.List[api.ApplicationStatus]{
-			Items: []api.ApplicationStatus{{Name: "default", Engines: 2, Healthy: 2}},
+			Items: []api.ApplicationStatus{{Name: "default", Engines: 2, Healthy: 1, Failing: 1}},
 		},
 	}
 

@@ -240,7 +240,7 @@ func TestDoorsRefusingNewUsersCauseCriticalWarnings(t *testing.T) {
 }
 
 func TestNodeWarningsSayWhatToDo(t *testing.T) {
-	got := State{}.nodeWarnings([]api.Node{
+	got := stateOfNodes().nodeWarnings([]api.Node{
 		{Name: "N1", Status: peer.StatusFailed},
 		{Name: "N2", Status: peer.StatusAlive, Engines: []api.Engine{{Name: "shiny", Health: peer.Dead}}},
 	})

@@ -50,12 +50,12 @@ Usage:
       the added cost of sign-in, grants and passing the user's identity to engines, compared with the same build
       without these features
   bench.sh placement [--only NAME,...] [--seeds N] [--time DURATION] [--warm-up DURATION] [--rate N] [--cores N] [--against BINARY]...
-      how long identical users wait behind usher and behind HAProxy; half an hour on two cores. Scenarios and seeds run
+      how long identical users wait behind usher and behind HAProxy; forty minutes on two cores. Scenarios and seeds run
       at the same time. A run on a machine that was too busy fails without a verdict
       mocks: four mock engines and three doors, beside leastconn and roundrobin; twenty minutes, at up to about --rate
              requests a second (500 for each core). Scenarios: equal, slow, reload, workers, websocket, shared,
              floating (shared, with all users at one door)
-      real: three servers of streamlit, shiny-r or shiny-python beside leastconn; ten minutes and 5 GB of memory, on up
+      real: three servers of streamlit, shiny-r or shiny-python beside leastconn; twenty minutes and 5 GB of memory, on up
             to about --cores cores (0.8 for each, up to 3.2). Each framework has the scenarios equal, slow and added.
             Select them as in streamlit, real-slow or streamlit-slow. Each --against adds a build of usher to these
             scenarios, without goals. micromamba installs the frameworks into the cache; without it, PATH must have them

@@ -31,19 +31,17 @@ type proxiedWebSocket struct {
 	d         *Door
 	w         *tunnel.Tunnel
 	of        *session.Party
-	ended     atomic.Bool    // End has been called, or the WebSocket has closed
-	lease     *session.Lease // nil unless the engine is local
-	user      bool           // the request is a user's, not another agent's
-	resumable bool           // its page can replace it
-	client    uint16         // with lease: see request.clientHash
+	ended     atomic.Bool      // End has been called, or the WebSocket has closed
+	lease     *session.Lease   // nil unless the engine is local
+	scripts   *session.Scripts // nil unless that engine is Streamlit
+	user      bool             // the request is a user's, not another agent's
+	resumable bool             // its page can replace it
+	client    uint16           // with lease: see request.clientHash
 	began     time.Time
 	line      *accessLine // nil if the request is not logged
 	warn      func()      // called shortly before the idle timeout; may be nil
 	admission *admission  // nil for a request from another agent
 }
-
-// streamlitSocket is how the path of Streamlit's WebSocket ends, with any prefix and also for a deployed app.
-const streamlitSocket = "/_stcore/stream"
 
 // tunnel starts proxying a WebSocket between the client and resp's connection to node, and returns immediately. On success, g
 // finishes the request when the WebSocket closes. On error, the caller must finish it. ping is 0 if the user is connected to
@@ -65,10 +63,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	if g.d = d; p.handOver != nil {
 		p.handOver(g)
 	}
-	var observer tunnel.Observer
-	if g.lease != nil {
-		observer = g.lease.Engine
-	}
+	observer, scriptEnded := g.observe(p.req.Path)
 	patience := t.HeadTimeout
 	// The kernel drops a silent connection after a minute or after patience, whichever is longer. That must not happen during the
 	// hold.
@@ -80,9 +75,21 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	d.tunnels.Start(tunnel.Config{
 		Client: cc, Server: resp.Conn, ClientBuffered: early, ServerBuffered: slices.Clone(resp.Buffered),
 		Ping: ping, IdleTimeout: t.WebSocketIdle, WarnBefore: t.WebSocketIdleWarning, Warn: g.warn, End: g.leave, Observer: observer,
-		Patience: patience, Resumable: g.resumable, Streamlit: bytes.HasSuffix(p.req.Path, []byte(streamlitSocket)),
+		Patience: patience, Resumable: g.resumable, ScriptEnded: scriptEnded,
 	}, func(w *tunnel.Tunnel) { g.open(w, node) })
 	return nil
+}
+
+// observe returns what measures the waits on a WebSocket with this path. Only the engine's own agent does.
+func (ws *proxiedWebSocket) observe(path []byte) (_ tunnel.Observer, scriptEnded func(int64)) {
+	switch {
+	case ws.lease == nil:
+		return nil, nil
+	case bytes.HasSuffix(path, []byte("/_stcore/stream")): // It is Streamlit, with any prefix, or as a deployed app.
+		ws.scripts = &session.Scripts{Engine: ws.lease.Engine}
+		return ws.scripts, ws.scripts.Finished
+	}
+	return ws.lease.Engine, nil
 }
 
 // enter counts the WebSocket as active.
@@ -156,6 +163,9 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	}
 	d.sockets.remove(ws)
 	d.admissions.remove(ws.admission)
+	if ws.scripts != nil {
+		ws.scripts.Stop(d.cfg.Now().UnixNano())
+	}
 	if ws.lease != nil {
 		ws.recordHangup()
 		d.owner.Detach(ws.lease.Session, ws, d.cfg.Now().UnixNano())

@@ -88,6 +88,12 @@ func (m *Meter) End(began, now int64) {
 	}
 }
 
+// EndWork is End for a wait that was no long poll, so that its last seconds count as busy too.
+func (m *Meter) EndWork(began, now int64) {
+	m.Waited((began/busyPeriod+2)*busyPeriod, now)
+	m.End(began, now)
+}
+
 // IsAwaited reports whether a request is between Begin and End.
 func (m *Meter) IsAwaited() bool {
 	m.mu.Lock()

@@ -255,22 +255,6 @@ func (w *workMeter) noteResponse() {
 	}
 }
 
-// Replied implements tunnel.Observer. A late message from the engine does not count as a reply, because some messages, such as
-// heartbeats, get no reply at all.
-func (e *LocalEngine) Replied(previous, asked, now int64, isAck bool) {
-	e.Work.noteResponse()
-	e.Work.Resumed(time.Duration(asked - previous))
-	if !isAck && now-asked <= int64(placement.LongestWait) {
-		e.Finished(asked, now)
-	}
-}
-
-// Finished implements tunnel.Observer.
-func (e *LocalEngine) Finished(asked, now int64) {
-	e.Work.Waited(asked, now)
-	e.Recent.Messages.Record(time.Duration(now - asked))
-}
-
 // Isolating is an Engine that may run its documents independently of each other. A request without a response then says nothing
 // about the other documents, so the circuit breaker ignores it.
 type Isolating interface {

@@ -104,9 +104,8 @@ func (l *lane) noteFrame(tail []byte, now int64) {
 		t.excuseServer()
 	case closes:
 		t.noteHangup(l.scan.closeCode(tail))
-	case !l.fromClient && t.runningFor != 0 && l.scan.endsScript(tail):
-		t.observer.Finished(t.runningFor, now)
-		t.runningFor = 0
+	case !l.fromClient && t.scriptEnded != nil && l.scan.endsScript(tail):
+		t.scriptEnded(now)
 	}
 }
 

@@ -38,8 +38,6 @@ type Config struct {
 
 	// Resumable says that the ends follow package resume: empty messages are heartbeats, and only CloseNormal ends the page.
 	Resumable bool
-	// Streamlit says that the server acknowledges each message at once, and marks the end of the script that the message has started.
-	Streamlit bool
 
 	// Warn, if set, is called once per idle period when the idle timeout is near. It runs in a goroutine of the group.
 	Warn func()
@@ -49,17 +47,15 @@ type Config struct {
 	End func(Stats, error)
 	// Observer, if set, receives the engine's response times.
 	Observer Observer
+	// ScriptEnded, if set, is called like Observer whenever the server, which must be Streamlit, reports that a script has finished.
+	ScriptEnded func(now int64)
 }
 
 // Observer follows the messages of tunnels. Many tunnels may call it concurrently, and it must not block.
 type Observer interface {
 	// Replied is called for the first data frame from the server after a message from the client. requestAt is the time of the client's
-	// latest message. previous is the time of the previous reply, or of the tunnel's start. Times are Unix nanoseconds. If isAck is true,
-	// the reply only acknowledges the message, and the user keeps waiting.
-	Replied(previous, requestAt, now int64, isAck bool)
-	// Finished is called when the work for an acknowledged message has ended. It is not called for a message that starts no work, or
-	// that a later one has superseded.
-	Finished(requestAt, now int64)
+	// latest message. previous is the time of the previous reply, or of the tunnel's start. Times are Unix nanoseconds.
+	Replied(previous, requestAt, now int64)
 }
 
 // counters count the forwarded traffic, including frame headers but not the tunnel's own control frames and their pongs.
@@ -85,15 +81,14 @@ type Tunnel struct {
 	marker       [8]byte       // in the payload of our pings
 	pings        atomic.Uint32 // number of pings written or about to be
 	resumable    bool
-	streamlit    bool
 	shutdownDone bool         // takeShutdown has returned shutdown; guarded by mu
 	lastRead     atomic.Int64 // when the client last sent anything, in Unix nanoseconds
 	user         atomic.Int64 // when the client last sent message data
 	requestAt    atomic.Int64 // time of the client's latest message if it has no reply yet; otherwise 0
 	replied      int64        // time of the last reply; only the lane to the client uses it
-	runningFor   int64        // requestAt of the message whose script Streamlit is running, or 0; likewise
 
-	hangup atomic.Pointer[Hangup] // nil until the WebSocket begins to end; the zero value if that was not the server's doing
+	scriptEnded func(now int64)
+	hangup      atomic.Pointer[Hangup] // nil until the WebSocket begins to end; the zero value if that was not the server's doing
 
 	mu       sync.Mutex
 	shutdown *closing // arguments of the first call of Shutdown
@@ -116,7 +111,7 @@ type closing struct {
 
 func newTunnel(cfg *Config, now func() time.Time) *Tunnel {
 	t := &Tunnel{now: now, end: cfg.End, observer: cfg.Observer, resumable: cfg.Resumable, lifecycle: newLifecycle(cfg)}
-	t.streamlit = cfg.Streamlit
+	t.scriptEnded = cfg.ScriptEnded
 	t.server = transport.SocketOf(cfg.Server)
 	t.up = lane{t: t, fromClient: true}
 	t.down = lane{t: t}
@@ -167,12 +162,8 @@ func (t *Tunnel) noteData(fromClient bool, now int64) {
 		t.user.Store(now)
 		t.requestAt.Store(now)
 	case t.observer != nil && t.requestAt.Load() != 0:
-		requestAt := t.requestAt.Swap(0)
-		t.observer.Replied(t.replied, requestAt, now, t.streamlit)
+		t.observer.Replied(t.replied, t.requestAt.Swap(0), now)
 		t.replied = now
-		if t.streamlit {
-			t.runningFor = requestAt
-		}
 	}
 }
 

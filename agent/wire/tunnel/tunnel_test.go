@@ -566,13 +566,7 @@ func TestCloseDeadlineOnlyMovesEarlier(t *testing.T) {
 // responseTimes is an Observer.
 type responseTimes chan time.Duration
 
-func (c responseTimes) Replied(_, asked, now int64, isAck bool) {
-	if !isAck {
-		c.Finished(asked, now)
-	}
-}
-
-func (c responseTimes) Finished(asked, now int64) { c <- time.Duration(now - asked) }
+func (c responseTimes) Replied(_, asked, now int64) { c <- time.Duration(now - asked) }
 
 func TestHeartbeatsOfAResumablePageAreNeitherActivityNorReplies(t *testing.T) {
 	times := make(responseTimes, 2)
@@ -594,40 +588,28 @@ func TestHeartbeatsOfAResumablePageAreNeitherActivityNorReplies(t *testing.T) {
 	})
 }
 
-func TestWaitOnStreamlitLastsUntilItsScriptHasFinished(t *testing.T) {
+func TestEndOfStreamlitsScriptIsRecognized(t *testing.T) {
 	finished := func(status byte) []byte { return frame(false, 0x82, []byte{0x12, 0, 0x30, status}) }
-	ack, long := frame(false, 0x82, []byte("new session")), frame(false, 0x82, append(make([]byte, 63), 0x30, 0))
-
 	for name, c := range map[string]struct {
-		streamlit bool
-		replies   [][]byte // one each second
-		want      []time.Duration
+		message []byte
+		want    bool
 	}{
-		"success":                  {true, [][]byte{ack, ack, finished(0), finished(0)}, []time.Duration{3 * time.Second}},
-		"a syntax error":           {true, [][]byte{ack, finished(1)}, []time.Duration{2 * time.Second}},
-		"a fragment":               {true, [][]byte{ack, finished(3)}, []time.Duration{2 * time.Second}},
-		"a script that runs again": {true, [][]byte{ack, finished(2), finished(0)}, []time.Duration{3 * time.Second}},
-		"a page that loops":        {true, [][]byte{ack, ack, long}, nil},
-		"compression":              {true, [][]byte{ack, frame(false, 0xc2, []byte{0x30, 0})}, nil},
-		"another server":           {false, [][]byte{ack, finished(0)}, []time.Duration{time.Second}},
+		"success":           {finished(0), true},
+		"a syntax error":    {finished(1), true},
+		"it runs again":     {finished(2), false},
+		"a fragment":        {finished(3), true},
+		"an unknown status": {finished(4), false},
+		"another message":   {frame(false, 0x82, []byte("new session")), false},
+		"a long message":    {frame(false, 0x82, append(make([]byte, 63), 0x30, 0)), false},
+		"a compressed one":  {frame(false, 0xc2, []byte{0x30, 0}), false},
 	} {
-		times := make(responseTimes, len(c.replies))
-		inMemory(t, Config{Observer: times, Streamlit: c.streamlit}, func(r *memoryTunnel) {
-			r.send(r.browser, clientText)
-			r.expect(r.engine, clientText)
-			for _, message := range c.replies {
-				time.Sleep(time.Second)
-				r.send(r.engine, message)
-				r.expect(r.browser, message)
-			}
+		ends := make(chan int64, 2)
+		inMemory(t, Config{ScriptEnded: func(now int64) { ends <- now }}, func(r *memoryTunnel) {
+			r.send(r.engine, c.message)
+			r.expect(r.browser, c.message)
 		})
-
-		var got []time.Duration
-		for len(times) > 0 {
-			got = append(got, <-times)
-		}
-		if diff := cmp.Diff(c.want, got); diff != "" {
-			t.Errorf("%s: waits (-want +got):\n%s", name, diff)
+		if got := len(ends) == 1; got != c.want {
+			t.Errorf("%s: %d ends are reported, want one: %v", name, len(ends), c.want)
 		}
 	}
 }

@@ -15,7 +15,6 @@ const (
 	serverCount = 3
 	slowFactor  = 4
 
-	meanVisit            = time.Minute
 	minThink, maxThink   = 2 * time.Second, 8 * time.Second
 	lightWork, heavyWork = 60 * time.Millisecond, 1100 * time.Millisecond
 	heavyOneIn           = 5
@@ -46,9 +45,9 @@ func realScenarios() []realScenario {
 	var all []realScenario
 	add := func(f framework.Framework, cores float64, changes ...change) {
 		for _, c := range changes {
-			s := realScenario{framework: f, cores: cores, change: c, seeds: 3, warmUp: 20 * time.Second, length: meanVisit}
+			s := realScenario{framework: f, cores: cores, change: c, seeds: 3, warmUp: 20 * time.Second, length: c.meanVisit()}
 			if c == becomesSlow {
-				s.length = 100 * time.Second // This outlasts the users whom the server already has.
+				s.length = 5 * time.Minute // This outlasts nearly all users whom the server already has.
 			}
 			all = append(all, s)
 		}
@@ -77,6 +76,15 @@ func (c change) changed(seed int) int {
 	return seed % serverCount
 }
 
+// meanVisit returns how long users stay. On a slow server, that must be long enough for a reload to matter. The other scenarios depend on
+// where new users go, so they need many of those.
+func (c change) meanVisit() time.Duration {
+	if c == becomesSlow {
+		return 4 * time.Minute
+	}
+	return time.Minute
+}
+
 // meanUsers returns how many users are present on average. Their work takes 55 % of the three servers' capacity after the change.
 func (c change) meanUsers() float64 {
 	const perServer = 12
@@ -103,10 +111,10 @@ func visitors(c change, seed int, warmUp, end time.Duration) []visitor {
 	between := func(least, most time.Duration) time.Duration {
 		return least + time.Duration(rng.Float64()*float64(most-least))
 	}
-	slot := time.Duration(float64(meanVisit) / c.meanUsers())
+	slot := time.Duration(float64(c.meanVisit()) / c.meanUsers())
 
 	// Arrivals begin before the trial does, so that the number of users is steady after a warm-up that is shorter than a visit.
-	const shortest, longest = meanVisit / 2, meanVisit * 3 / 2
+	shortest, longest := c.meanVisit()/2, c.meanVisit()*3/2
 	var all []visitor
 	var heavy int
 	for i := range int((longest + end) / slot) {

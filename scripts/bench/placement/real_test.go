@@ -33,7 +33,7 @@ func TestVisitorsOfferTheSameLoadFromTheEndOfTheWarmUp(t *testing.T) {
 		for _, at := range []time.Duration{warmUp, end} {
 			var busy float64
 			for seed := range seeds {
-				for _, v := range visitors(c, seed, warmUp, end+meanVisit) {
+				for _, v := range visitors(c, seed, warmUp, end+c.meanVisit()) {
 					if v.arrives <= at && at < v.leaves {
 						busy += float64(v.work) / float64(v.work+(minThink+maxThink)/2)
 					}

@@ -61,7 +61,7 @@ func openReloadSite(t *testing.T, preset, command string) *reloadSite {
 	if binary == "" {
 		binary = buildUsher(t)
 	}
-	c, err := cluster.Open(t.Context(), cluster.Config{Binary: binary, Dir: dir, Nodes: 1})
+	c, err := cluster.Open(t.Context(), cluster.Config{Binary: binary, Dir: dir, Nodes: 1, Engines: []string{"builtin"}})
 	testkit.OK(t, err)
 	t.Cleanup(func() { testkit.OK(t, c.Close()) })
 	s := &reloadSite{T: t, jobCluster: &jobCluster{Cluster: c}, broken: filepath.Join(dir, "app.broken")}

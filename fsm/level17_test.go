@@ -8,10 +8,7 @@ import (
 	"time"
 )
 
-// TestLevel17CommandsGiveTheirRecordedResults continues from the end of the log of level 16. Level 17 is not released, so -update
-// rewrites its files.
-//
-// For each change of a decision, send the command before toLevel, where the result must be that of level 16, and again after it.
+// TestLevel17CommandsGiveTheirRecordedResults continues from the end of the log of level 16.
 func TestLevel17CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-17"))
 	r.next = 1 << 58 // Start above the command IDs that level 16 has used.

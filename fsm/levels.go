@@ -3,14 +3,14 @@ package fsm
 // FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
 // nodes support it.
 //
-// Levels up to 16 are released and must never change. Any change to what Apply decides, including a default, a limit or
-// the text of a released rejection, must take effect only if the cluster is at level 17, which is not released yet.
+// Levels up to 17 are released and must never change. Any change to what Apply decides, including a default, a limit or
+// the text of a released rejection, must take effect only if the cluster is at level 18, which is not released yet.
 // Otherwise old and new nodes diverge during a rolling upgrade.
-const FeatureLevel = 17
+const FeatureLevel = 18
 
 // StartLevel is the lowest feature level at which an agent serves. Below it, an agent only raises the level, so no code outside this
 // package needs to know what the older levels lacked.
-const StartLevel = 16
+const StartLevel = 17
 
 // Each constant is the first feature level that has a feature. laterSpecs lists the levels of settings. A change that only affects
 // what agents send to each other has its constant beside that protocol.

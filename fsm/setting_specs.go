@@ -426,6 +426,10 @@ var laterSpecs = map[uint32][]Spec{
 			"Path that engines get in front of each request's path, such as /reports/. It is added after door.strip_prefix has acted, " +
 				"and is removed from redirects and cookies."},
 	},
+	18: {
+		{"placement.slow_start", TypeDuration, "0s", 0, hr, nil,
+			"Time over which a newly started engine ramps up from a tenth to its full share of new sessions. 0s disables slow start."},
+	},
 }
 
 // applicationSettings lists the settings that an application can override, by the feature level that first allowed it. The lists of
@@ -460,6 +464,7 @@ var applicationSettings = map[uint32][]string{
 	15: {},
 	16: {},
 	17: {"door.engine_prefix"},
+	18: {},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

@@ -325,7 +325,7 @@ complete_package() {
 restart_later() {
   say "the agent is still running the previous binary"
   printf 'next: install this version on every node, then run "sudo usher node restart --all --total 30m" once;\n' >&2
-  printf '      add --keep-apps to keep deployed apps running. From a release before 0.11.0, read the upgrade notes first\n' >&2
+  printf '      add --keep-apps to keep deployed apps running. From a release before 0.12.0, read the upgrade notes first\n' >&2
 }
 
 install_all() {

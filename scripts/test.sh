@@ -149,7 +149,7 @@ step_race_rest() {
 }
 
 step_upgrade() {
-  local tests='TestRollingUpgrade/416bd45|TestEveryReleaseDecidesLikeThisVersion/416bd45|TestDataDirectoriesOfEveryReleaseOpen/c6c2a2d/(together|lost-node)'
+  local tests='TestRollingUpgrade/b73e5aa|TestEveryReleaseDecidesLikeThisVersion/b73e5aa|TestDataDirectoriesOfEveryReleaseOpen/c6c2a2d/(together|lost-node)'
   USHER_TESTS=e2e with 'linux checkout' gotest -run "$tests" ./cmd/usher ./fsm
 }
 

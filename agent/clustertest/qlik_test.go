@@ -60,7 +60,7 @@ func (s *senseCluster) use(strategy string) {
 	s.succeeds(s.Node(1).API().PutApplication(s.T.Context(), "bi", api.ApplicationSpec{
 		Hosts: []string{"bi.example"}, Engines: []string{"sense*"}, Settings: map[string]string{
 			"engine.driver": "qliksense", "engine.health_probe": "tcp", "door.document_patterns": "/sense/app/{document}",
-			"placement.strategy": strategy, "placement.slow_start": "0s",
+			"placement.strategy": strategy,
 		},
 	}))
 	time.Sleep(5 * time.Second)

@@ -617,20 +617,18 @@ func clusterCases() []settingCase {
 				time.Sleep(2 * time.Second) // wait for the load report of the session's node
 				return !slices.ContainsFunc(c.explainRoute(n, app), func(e api.RouteEngine) bool { return e.Loaded })
 			}},
-		{key: "placement.slow_start", value: "0s", serial: true, ownSessions: true, inEffect: func(c *clusterWithEngines, n *Node) bool {
+		{key: "placement.slow_start", value: "1h", serial: true, ownSessions: true, inEffect: func(c *clusterWithEngines, n *Node) bool {
 			c.engines[n.Name].down()
 			c.own[n.Name].Get("/") // the door notices that the engine is down
 			time.Sleep(2 * time.Second)
 			c.engines[n.Name].up()
 			c.Settle()
 			time.Sleep(2 * time.Second)
-			return !slices.ContainsFunc(c.explainRoute(c.next(n), ""), func(e api.RouteEngine) bool {
+			return slices.ContainsFunc(c.explainRoute(c.next(n), ""), func(e api.RouteEngine) bool {
 				return e.Node.Name == n.Name && e.Weight < 100
 			})
 		}},
 		{key: "placement.strategy", value: "round-robin", begin: (*clusterWithEngines).crowdFirst,
-			// Turn the slow start off, because the previous case has just restarted the engines.
-			requires: map[string]string{"placement.slow_start": "0s"},
 			inEffect: func(c *clusterWithEngines, n *Node) bool {
 				for range 3 {
 					if c.NewBrowser(n).Get("/").Node == c.nodes[0].Name {

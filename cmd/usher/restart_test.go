@@ -30,10 +30,7 @@ func newRestartingAPI(t *testing.T) *restartingAPI {
 		r.answers[route] = func(*http.Request) answer { return answer{status: 200, body: f()} }
 	}
 	r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.StartLevel})
-	r.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{{Name: "book\x1b[2J", Program: "book", Attempts: 3}}})
-	for _, empty := range strings.Fields("libraries grants users warnings settings applications tokens user-tokens join-tokens") {
-		r.on("GET /v1/"+empty, struct{}{})
-	}
+	r.on("GET /v1/settings", api.List[api.Setting]{Items: []api.Setting{{Key: "placement.slow_start", Source: api.SourceDefault}}})
 	r.on("GET /v1/status", api.Status{Node: api.Ref{ID: "a"}, Quorum: true, Servers: api.Servers{Voters: 3, Reachable: 3}})
 	respond("GET /v1/nodes", func() any { return api.List[api.Node]{Items: []api.Node{*r.nodes["c"], *r.nodes["b"], *r.nodes["a"]}} })
 	for _, name := range []string{"a", "b", "c"} {
@@ -130,12 +127,12 @@ func TestRestartOfAllNodesStopsAtFirstProblem(t *testing.T) {
 }
 
 func TestRestartListsTheUpgradeStepsUntilTheClusterIsUpgraded(t *testing.T) {
-	const step, notes, restarts = "BEFORE THE UPGRADE: these programs", "upgrade-notes.md", "/restart"
+	const step, notes, restarts = "this setting has its default", "upgrade-notes.md", "/restart"
 	unchanged := func(*restartingAPI) {}
 	upgraded := func(r *restartingAPI) { r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.FeatureLevel}) }
 	older := func(r *restartingAPI) { r.on("GET /v1/cluster", api.Cluster{FeatureLevel: fsm.StartLevel - 1}) }
-	operator := func(r *restartingAPI) {
-		r.on("GET /v1/join-tokens", refused(403, "forbidden", "this needs the role admin", ""))
+	forbidden := func(r *restartingAPI) {
+		r.on("GET /v1/settings", refused(403, "forbidden", "this needs the role admin", ""))
 	}
 	last := func(r *restartingAPI) { r.installed["a"].Outdated, r.installed["c"].Outdated = false, false }
 
@@ -144,17 +141,17 @@ func TestRestartListsTheUpgradeStepsUntilTheClusterIsUpgraded(t *testing.T) {
 		prepare   func(*restartingAPI)
 		want, not []string
 	}{
-		{"--all --dry-run", unchanged, []string{"exit 0", "found 1 upgrade step", step, "book", notes},
-			[]string{"POST /", "cannot check", "\x1b"}},
+		{"--all --dry-run", unchanged, []string{"exit 0", "found 1 upgrade step", step, "placement.slow_start", notes},
+			[]string{"POST /", "cannot check"}},
 		{"b --dry-run", unchanged, []string{"exit 2", "concerns the whole cluster"}, []string{notes}},
-		{"--all --dry-run --output json", unchanged, []string{"exit 0", `"id": "program_attempts"`, `"unchecked": []`}, []string{"POST /"}},
-		{"--all --dry-run", operator, []string{"exit 6", step, "cannot check the join tokens: this needs the role admin"}, nil},
-		{"--all --dry-run --output json", upgraded, []string{"exit 0", `"steps": []`}, []string{"/v1/tasks"}},
+		{"--all --dry-run --output json", unchanged, []string{"exit 0", `"id": "slow_start"`, `"unchecked": []`}, []string{"POST /"}},
+		{"--all --dry-run", forbidden, []string{"exit 6", "cannot check the settings: this needs the role admin"}, nil},
+		{"--all --dry-run --output json", upgraded, []string{"exit 0", `"steps": []`}, []string{"/v1/settings"}},
 		{"--all --dry-run", upgraded, []string{"exit 0", "has been upgraded"}, []string{"found 0"}},
-		{"--all --dry-run", older, []string{"exit 1", step, "upgrade to 0.11.0 first"}, nil},
+		{"--all --dry-run", older, []string{"exit 1", step, "upgrade to 0.12.0 first"}, nil},
 		{"--all", unchanged, []string{"exit 2", step, "add --yes"}, []string{restarts}},
-		{"--all --yes", operator, []string{"exit 0", "cannot check the join tokens", "3 nodes restarted"}, nil},
-		{"--all --yes", upgraded, []string{"exit 0"}, []string{notes, "/v1/tasks"}},
+		{"--all --yes", forbidden, []string{"exit 0", "cannot check the settings", "3 nodes restarted"}, nil},
+		{"--all --yes", upgraded, []string{"exit 0"}, []string{notes, "/v1/settings"}},
 		{"b --yes", unchanged, []string{"exit 0"}, []string{notes}},
 		{"b --yes", last, []string{"exit 0", step}, nil},
 	} {
@@ -229,7 +226,7 @@ func TestRestartBelowTheStartLevelStopsNothingAndNamesTheObstacle(t *testing.T) 
 		want   string
 	}{
 		{peer.StatusFailed, "node b is down"},
-		{peer.StatusAlive, "upgrade to 0.11.0 first"},
+		{peer.StatusAlive, "upgrade to 0.12.0 first"},
 	} {
 		for _, flags := range []string{"--all --yes", "--self --yes"} {
 			r := newRestartingAPI(t)

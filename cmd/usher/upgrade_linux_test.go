@@ -49,8 +49,6 @@ const (
 func TestRollingUpgrade(t *testing.T) {
 	withRelease(t, released.Latest().Name(), released.Latest(), func(ctx context.Context, u *upgradeCluster) {
 		users, level := u.users(ctx), u.release.Level
-		u.usher(ctx, u.old, u.Agents[0], "task", "add", "book", "--program", "book", "--trigger", "external")
-		u.usher(ctx, u.old, u.Agents[0], "user-token", "create", "ada", "--application", "wiki", "--group", "audit")
 		u.check(ctx, u.Agents[0], level)
 		for _, step := range []struct {
 			agent  int
@@ -62,10 +60,10 @@ func TestRollingUpgrade(t *testing.T) {
 			u.restart(ctx, step.binary, a)
 			u.check(ctx, a, step.level)
 
-			book, err := a.Client.Task(ctx, "book")
+			slowStart, err := a.Client.Setting(ctx, string(fsm.PlacementSlowStart))
 			testkit.OK(u.t, err)
-			if runsOnce := book.Attempts == 1; runsOnce != (step.level >= fsm.LevelRunOnce) {
-				u.t.Errorf("at level %d, the stored program has %d attempts, want one only from level %d", step.level, book.Attempts, fsm.LevelRunOnce)
+			if isOff := slowStart.Value == "0s"; isOff != (step.level == fsm.FeatureLevel) {
+				u.t.Errorf("at level %d, the slow start is %s, want 0s only from level %d", step.level, slowStart.Value, fsm.FeatureLevel)
 			}
 			u.checkSteps(ctx, step.level)
 			for user, node := range users.nodesByUser(ctx) {
@@ -82,7 +80,7 @@ func TestRollingUpgrade(t *testing.T) {
 // checkSteps checks that every agent, whichever version it runs, supplies all that the list of upgrade steps needs.
 func (u *upgradeCluster) checkSteps(ctx context.Context, level uint32) {
 	u.t.Helper()
-	want := []string{"found 3 upgrade steps", "will get one:\n  book\n", "starts them:\n  book\n", "(ada in audit)"}
+	want := []string{"found 1 upgrade step", "placement.slow_start"}
 	if level == fsm.FeatureLevel {
 		want = []string{"has been upgraded"}
 	}
@@ -147,7 +145,7 @@ func upgradeOneByOne(ctx context.Context, u *upgradeCluster) {
 			u.awaitServing(ctx, a)
 		case i < len(u.Agents)-1:
 			u.awaitGated(ctx, a, []string{"waits for n2, n3;", "waits for n3;"}[i])
-			u.refuses(ctx, a, "upgrade to 0.11.0 first", "node", "restart", "--all", "--yes")
+			u.refuses(ctx, a, "upgrade to 0.12.0 first", "node", "restart", "--all", "--yes")
 			u.awaitServing(ctx, u.Agents[2])
 		default:
 			u.awaitGated(ctx, a, "waits for the central node to save a snapshot")

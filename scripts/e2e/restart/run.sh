@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Follows docs/operate/upgrade.md on three Debian machines with systemd, while users work through HAProxy and a task runs: an upgrade
-# from 0.11.0 with one command, a total deadline, needrestart, a broken node, and a reboot of each node. It needs root,
+# from 0.12.0 with one command, a total deadline, needrestart, a broken node, and a reboot of each node. It needs root,
 # debootstrap and a cgroup2 mount.
 #
 #   ./scripts/e2e/restart/run.sh                   with a package built from the last commit
-#   ./scripts/e2e/restart/run.sh PACKAGE BINARY    with this package, and this binary of 0.11.0
+#   ./scripts/e2e/restart/run.sh PACKAGE BINARY    with this package, and this binary of 0.12.0
 set -euo pipefail
 # shellcheck source=scripts/kit/lib.sh
 . "$(dirname "$0")/../../kit/lib.sh"
@@ -14,7 +14,7 @@ set -euo pipefail
 . "$(dirname "$0")/../../kit/machines.sh"
 cd "$(dirname "$0")/../../.."
 
-release=416bd45 # 0.11.0, the newest release
+release=b73e5aa # 0.12.0, the newest release
 
 show_logs() { for n in "${!init[@]}"; do guest "$n" journalctl --no-pager -o cat -n 10; done; tail -n 20 "$work/failures"; }
 pids() { guest "$1" systemctl show --value --property MainPID usher usher-apps | xargs; }

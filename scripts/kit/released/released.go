@@ -22,6 +22,7 @@ type Release struct {
 // All returns the releases, newest first. What users have stored with any of them must open in this version.
 func All() []Release {
 	return []Release{
+		{Commit: "b73e5aabdcdd462e5e66e540fb4d612b76310b91", Level: 17},
 		{Commit: "416bd45017a329df3d309304ff2b7507f26e7b25", Level: 16},
 		{Commit: "a87ab654a7465cea6d6555f30345f43fbc776c5f", Level: 15},
 		{Commit: "5178b3c9375cf71dfe91905e302c2ddc24881318", Level: 15},

@@ -147,8 +147,8 @@ func RestartAfter(c *command.Call, node peer.ID, change func() error) error {
 
 // belowStartLevel refuses a restart after which the node would serve no one, and says what may keep the cluster's feature level down.
 func belowStartLevel(level uint32, nodes []api.Node) error {
-	next := "upgrade to 0.11.0 first, or stop all agents and start them with this version; " +
-		"if all nodes run 0.11.0 or later, usher status on the central node says what it waits for"
+	next := "upgrade to 0.12.0 first, or stop all agents and start them with this version; " +
+		"if all nodes run 0.12.0 or later, usher status on the central node says what it waits for"
 	if i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.Status != peer.StatusAlive }); i >= 0 {
 		next = fmt.Sprintf("node %s is down, so start it, or run usher node remove %[1]s", nodes[i].Name)
 	}

@@ -261,7 +261,7 @@ type Build struct {
 }
 
 // devVersion names the builds that lead to the next release. Raise it after each release.
-const devVersion = "0.12.0-dev"
+const devVersion = "0.13.0-dev"
 
 // versionOf returns the version to report for the one that the go command recorded. Without a tag, the go command makes up
 // v0.0.0-TIME-COMMIT, which would seem older than every release.

@@ -396,6 +396,7 @@ func TestRunThatIsSkippedForAnOverlapIsAWarning(t *testing.T) {
 				r.tr.Advance(tt.every + time.Second)
 				r.tr.Must(t, &fsm.SkipOccurrence{
 					OccurrenceID: fsm.OccurrenceID{Task: "export", Due: fsm.StampOf(due)}, State: fsm.OccurrenceSkipped, Reason: reason,
+					Overlapped: reason == overlap,
 				})
 			}
 			all, err := r.client(n2, r.tok.Viewer).Warnings(t.Context())

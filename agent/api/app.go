@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -251,13 +250,7 @@ func (c *Client) RollBackApp(ctx context.Context, name string, revision uint64, 
 func (c *Client) RollBackAppTo(ctx context.Context, name string, to RollbackSpec, tell func(FileProgress)) (Published, error) {
 	accepted, _ := consentIn(ctx)
 	to.Detach = to.Detach || accepted.Has(CodeDetachesData)
-	out, err := c.publish(ctx, appPath(name)+"/rollback", to, tell)
-
-	// An agent of 0.11.0 lists no caution. CautionsOf cannot go by the code, with which a deployment is refused permanently.
-	if p, ok := errors.AsType[*Problem](err); ok && p.Code == CodeDetachesData && p.Cautions == nil {
-		p.Cautions = &[]Caution{{Kind: p.Code, Text: p.Detail, Ask: AskAlways}}
-	}
-	return out, err
+	return c.publish(ctx, appPath(name)+"/rollback", to, tell)
 }
 
 // RemoveApp deletes an app's files, its data and the grants for exactly that app, but not its secrets. tell may be nil.

@@ -62,34 +62,10 @@ func engineConsent(ctx context.Context) Option {
 
 // CautionsOf returns the cautions for which a change was refused, with their kinds, together with its warnings. It returns nil for any
 // other error.
-func CautionsOf(err error) (out []Caution) {
+func CautionsOf(err error) []Caution {
 	p, ok := errors.AsType[*Problem](err)
-	if !ok {
+	if !ok || p.Cautions == nil {
 		return nil
 	}
-	listed := *cmp.Or(p.Cautions, &[]Caution{})
-	if len(listed) > 0 && listed[0].Kind != "" {
-		return listed
-	}
-
-	// An agent of 0.11.0 names one kind in the problem's code, and lists only questions and warnings.
-	switch p.Code {
-	case CodeWidensAccess:
-		for _, w := range *cmp.Or(p.Widens, &[]Widening{{Text: p.Detail}}) {
-			out = append(out, w.Caution())
-		}
-	case CodeEngineUnreachable, CodeExceedsLicense, CodeDiscardsOutput, CodeFilesStranded:
-		out = []Caution{{Kind: p.Code, Text: p.Detail, Ask: AskAlways, Next: p.Next}}
-	case CodeFilesPending, CodeEndsPages:
-		out = []Caution{{Kind: p.Code, Text: p.Detail, Next: p.Next}}
-	}
-
-	for _, c := range listed {
-		c.Kind = KindWarning
-		if c.Ask != "" {
-			c.Kind = CodeNeedsConsent
-		}
-		out = append(out, c)
-	}
-	return out
+	return *p.Cautions
 }

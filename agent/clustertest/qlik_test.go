@@ -19,7 +19,6 @@ import (
 	"github.com/ushercluster/usher/agent/engine/qlik/qliktest"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
-	"github.com/ushercluster/usher/fsm"
 )
 
 // senseCluster is a cluster whose three nodes each have a Qlik Sense proxy and engine. The engine of node N holds the app "app-N".
@@ -187,7 +186,7 @@ func TestImportedQlikSenseTaskChainSurvivesLeaderCrash(t *testing.T) {
 		s, ctx := newSenseCluster(t), t.Context()
 		text, err := os.ReadFile("../../cmd/usher/internal/migrate/testdata/chain.yaml")
 		testkit.OK(t, err)
-		file, err := taskspec.ParseFile(text, fsm.FeatureLevel)
+		file, err := taskspec.ParseFile(text)
 		testkit.OK(t, err)
 		central := s.WaitCentral()
 		s.succeeds(central.API().PutRule(ctx, "central", api.RuleSpec{Action: "run", Resource: "Transform", Condition: "node.is_central"}))

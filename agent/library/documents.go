@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"path"
-	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -27,8 +26,6 @@ func (r *replica) escapes(dir, name string) bool {
 	isStored := func() bool { return spellingOf(v, r.id, folder.EscapeIn(dir, name)) != "" }
 
 	switch {
-	case v.FeatureLevel() < fsm.LevelLongNames && folder.IsLong(name): // An agent of 0.11.0 would not restore the name.
-		return false
 	case dir != "." && HasOneWriter(v, r.id, topOf(dir+"/")):
 		other := spellingOf(v, r.id, dir+"/"+name)
 		hasOtherCase := other != "" && other != dir+"/"+name
@@ -73,16 +70,6 @@ func Escaped(library, dir, name string) string {
 		return ""
 	}
 	return escaped
-}
-
-// CheckUpload fails if a path is invalid, or if some nodes could not restore one of its names yet.
-func CheckUpload(v fsm.View, name string) error {
-	original := folder.Original(name)
-	isLong := func(name string) bool { return folder.IsLong(name) && !folder.IsPortable(name) }
-	if v.FeatureLevel() < fsm.LevelLongNames && slices.ContainsFunc(strings.Split(original, "/"), isLong) {
-		return cmp.Or(fsm.CheckPath(original), fsm.CheckPath(name))
-	}
-	return fsm.CheckPath(name)
 }
 
 // HasOneWriter reports whether a library's patterns cover any file in a directory, whatever its name.

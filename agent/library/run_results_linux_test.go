@@ -308,10 +308,10 @@ func TestOutputWithDecomposedAccentsKeepsTheNameUnderWhichItWasStored(t *testing
 	})
 }
 
-func TestLongNameIsEscapedOnlyOnceAllNodesCanRestoreIt(t *testing.T) {
+func TestLongNameIsEscapedAndRestored(t *testing.T) {
 	name := strings.Repeat("я", 55) + ":"
 	inBubble(t, func(t *testing.T) {
-		c := newClusterAt(t, 2, fsm.LevelLongNames-1)
+		c := newCluster(t, 2)
 		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 		a, b := c.machine(1), c.machine(2)
 		a.start(c)
@@ -319,19 +319,9 @@ func TestLongNameIsEscapedOnlyOnceAllNodesCanRestoreIt(t *testing.T) {
 		c.awaitReplicas(2)
 
 		a.write(name, "text")
-		sleepAndSettle(time.Minute)
-		c.wantPaths()
-		if CheckUpload(c.View(), PathOf("documents", name)) == nil {
-			t.Error("an upload with that name is accepted, want an error")
-		}
-
-		for _, n := range c.View().Nodes() {
-			c.mustApply(&fsm.ReportNode{ID: n.ID, Addr: n.Addr, FeatureLevel: fsm.LevelLongNames, Boot: n.Boot + 1})
-		}
-		c.mustApply(&fsm.RaiseFeatureLevel{To: fsm.LevelLongNames})
 		sleepAndSettle(2 * time.Minute)
 		b.wantFiles(name, "text")
-		testkit.OK(t, CheckUpload(c.View(), PathOf("documents", name)))
+		testkit.OK(t, fsm.CheckPath(PathOf("documents", name)))
 		a.wantReport("")
 	})
 }

@@ -18,7 +18,7 @@ func ValidateEngineURLs(v fsm.View, a *fsm.Application) error {
 	guard.Allow(fsm.EgressAllowNetworks.In(v))
 	for _, text := range a.EngineURLs {
 		if engine.NamesLibrary(text) {
-			return validateLibraryEngine(v, a, text)
+			return validateLibraryEngine(a, text)
 		}
 		if scheme, _, ok := strings.Cut(text, "://"); !ok || strings.Contains(scheme, "=") {
 			return fmt.Errorf("%.64q is not an engine URL: write it like http://127.0.0.1:3000, without a name", text)
@@ -43,13 +43,11 @@ func ValidateEngineURLs(v fsm.View, a *fsm.Application) error {
 }
 
 // validateLibraryEngine checks an application with the engine URL of a library. Package safeguard checks the library itself.
-func validateLibraryEngine(v fsm.View, a *fsm.Application, text string) error {
+func validateLibraryEngine(a *fsm.Application, text string) error {
 	_, err := engine.ParseURL(text)
 	switch {
 	case err != nil:
 		return fmt.Errorf("engine URL: %w", err)
-	case v.FeatureLevel() < fsm.LevelFileSites:
-		return needsLevel("a library as an engine", fsm.LevelFileSites)
 	case len(a.EngineURLs) > 1:
 		return fmt.Errorf("%s must be the only engine URL, because each user reaches just one: add another application with --prefix", text)
 	case a.Seats:
@@ -60,11 +58,6 @@ func validateLibraryEngine(v fsm.View, a *fsm.Application, text string) error {
 		return errors.New("all hosts of a library's files need the same prefix: add an application for each")
 	}
 	return nil
-}
-
-func needsLevel(what string, level uint32) error {
-	message := fmt.Sprintf("%s needs feature level %d: upgrade usher on every node first", what, level)
-	return &fsm.Error{Code: fsm.CodeInvalid, Message: message}
 }
 
 // checkEnginePrefixSetting checks the syntax of door.engine_prefix. It ignores other keys.

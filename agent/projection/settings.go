@@ -453,9 +453,6 @@ func ValidateApplicationIn(v fsm.View, a *fsm.Application) error {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: message}
 		}
 	}
-	if a.HasAnyHost() && v.FeatureLevel() < fsm.LevelAnyHost {
-		return needsLevel("the host *", fsm.LevelAnyHost)
-	}
 	if err := checkNotAtConsole(v, a); err != nil {
 		return err
 	}

@@ -69,22 +69,10 @@ func (s *roundBuilder) with(f func(*input)) *roundBuilder {
 	return s
 }
 
-func TestOverlapIsRecordedInAFieldFromLevel17(t *testing.T) {
-	for level, want := range map[uint32]bool{fsm.LevelOverlapField - 1: false, fsm.LevelOverlapField: true} {
-		s := roundAt(20).task("t", 10).open("t", 10, fsm.OccurrenceStarted)
-		s.in.Level = level
-		c := plan(s.in).Batches[0].Commands[0].(*fsm.SkipOccurrence)
-		if c.Overlapped != want || fsm.LevelOf(c) > level {
-			t.Errorf("at level %d, the command is %+v, want Overlapped to be %t", level, c, want)
-		}
-
-		row := &fsm.Occurrence{State: c.State, Error: c.Reason, Overlapped: c.Overlapped}
-		if want {
-			row.Error = "other words"
-		}
-		if !SkippedForOverlap(row) {
-			t.Errorf("SkippedForOverlap(%+v) = false, want true", row)
-		}
+func TestOverlapIsRecordedInAField(t *testing.T) {
+	s := roundAt(20).task("t", 10).open("t", 10, fsm.OccurrenceStarted)
+	if c := plan(s.in).Batches[0].Commands[0].(*fsm.SkipOccurrence); !c.Overlapped {
+		t.Errorf("the command is %+v, want Overlapped", c)
 	}
 }
 

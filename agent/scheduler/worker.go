@@ -514,12 +514,6 @@ func (j *job) recordEnd(o Outcome) jobState {
 	}
 	// Other tasks have several attempts by default, so fewer are their owner's choice.
 	c.Unsent = o.Unsent && taskspec.RunsOnce(j.Action, j.Call.Method)
-
-	// During an upgrade, programs still have three attempts by default. A retry could append to a temporary file of declared output.
-	hasOutput := j.Action == fsm.ActionExec && !j.Files.Direct && len(j.Files.Writes) > 0
-	if hasOutput && !o.Unsent && j.cfg.Store.View().FeatureLevel() < fsm.LevelRunOnce {
-		c.Permanent = c.Permanent || o.Err != nil
-	}
 	c.Unpublished = o.unpublished && j.Files.Direct
 
 	result := "succeeded"

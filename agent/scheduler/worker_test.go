@@ -269,15 +269,14 @@ func TestUnsentPostIsTriedThreeTimesWithOneAttempt(t *testing.T) {
 	for _, tc := range []struct {
 		method   string
 		unsent   bool
-		level    uint32
 		launches int
 	}{
-		{"POST", true, fsm.LevelRetries, 3},
-		{"POST", false, fsm.LevelRetries, 1},
-		{"GET", true, fsm.LevelRetries, 1},
+		{"POST", true, 3},
+		{"POST", false, 1},
+		{"GET", true, 1},
 	} {
 		bubble(t, func(t *testing.T) {
-			c := newClusterAt(t, 1, tc.level)
+			c := newCluster(t, 1)
 			c.nodes[0].work = func(context.Context, Job) Outcome { return Outcome{Err: errors.New("no response"), Unsent: tc.unsent} }
 			task := one("hook")
 			task.Document, task.Action, task.Call, task.Attempts = "", fsm.ActionHTTP, fsm.Call{Method: tc.method, URL: "http://site/"}, 1
@@ -294,20 +293,15 @@ func TestUnsentPostIsTriedThreeTimesWithOneAttempt(t *testing.T) {
 
 func TestProgramIsTriedAgainOnlyIfThatCannotRepeatItsWork(t *testing.T) {
 	for name, tc := range map[string]struct {
-		level              uint32
-		writes             string
 		attempts, launches int
 		unsent             bool
 	}{
-		"it has not started":                   {fsm.FeatureLevel, "out/a", 1, 3, true},
-		"it has started":                       {fsm.FeatureLevel, "out/a", 1, 1, false},
-		"its task asks for attempts":           {fsm.FeatureLevel, "out/a", 3, 3, false},
-		"it declares output during an upgrade": {fsm.LevelRunOnce - 1, "out/a", 3, 1, false},
-		"it has not started during an upgrade": {fsm.LevelRunOnce - 1, "out/a", 3, 3, true},
-		"it writes nothing during an upgrade":  {fsm.LevelRunOnce - 1, fsm.WritesNothing, 3, 3, false},
+		"it has not started":         {1, 3, true},
+		"it has started":             {1, 1, false},
+		"its task asks for attempts": {3, 3, false},
 	} {
 		bubble(t, func(t *testing.T) {
-			c := newClusterAt(t, 1, tc.level)
+			c := newCluster(t, 1)
 			m := c.nodes[0]
 			m.stop()
 			m.programs = []string{"p"}
@@ -321,7 +315,7 @@ func TestProgramIsTriedAgainOnlyIfThatCannotRepeatItsWork(t *testing.T) {
 
 			task := one("import")
 			task.Document, task.Action, task.Program, task.Attempts = "", fsm.ActionExec, "p", tc.attempts
-			c.must(&fsm.PutWritingTask{Task: task, Writes: []string{tc.writes}})
+			c.must(&fsm.PutWritingTask{Task: task, Writes: []string{"out/a"}})
 			c.lead(m)
 			time.Sleep(time.Minute)
 			if state, launches := c.only("import").State, len(c.launches("import")); state != fsm.OccurrenceFailed || launches != tc.launches {

@@ -183,10 +183,7 @@ func TestCommandsAskBeforeWideningAccess(t *testing.T) {
 		server.fill()
 		server.answers[c.request] = func(r *http.Request) answer {
 			if r.Header.Get(api.HeaderWiden) == api.WidenNever {
-				return answer{
-					status: 409,
-					body:   &api.Problem{Code: api.CodeWidensAccess, Widens: &[]api.Widening{{Text: "hr opens", Named: c.named}}},
-				}
+				return refusedFor(api.Widening{Text: "hr opens", Named: c.named}.Caution())
 			}
 			made = true
 			return answer{status: 200, body: struct{}{}}

@@ -36,7 +36,7 @@ func TestCommandsAskBeforeAnIncrementalScriptLosesItsOutput(t *testing.T) {
 	} {
 		run := func(flags ...string) string {
 			server.fill()
-			server.on(route, refused(http.StatusConflict, api.CodeDiscardsOutput, "sales would lose its output", ""),
+			server.on(route, refusedFor(api.Caution{Kind: api.CodeDiscardsOutput, Text: "sales would lose its output", Ask: api.AskAlways}),
 				api.PublishLine{Published: &api.Published{Files: 1}})
 			return runCommand(t, newFixture(t), server, append(args, flags...)...)
 		}

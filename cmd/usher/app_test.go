@@ -148,8 +148,8 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 	}
 
 	for _, line := range []string{"app rollback sales", "app rollback sales --yes"} {
-		run(line, "POST /v1/apps/sales/rollback", refused(409, api.CodeDetachesData, "the earlier version lacks data: true, says "+line, ""),
-			api.PublishLine{Published: &api.Published{Files: 1}})
+		detaches := api.Caution{Kind: api.CodeDetachesData, Text: "the earlier version lacks data: true, says " + line, Ask: api.AskAlways}
+		run(line, "POST /v1/apps/sales/rollback", refusedFor(detaches), api.PublishLine{Published: &api.Published{Files: 1}})
 	}
 	run("app rollback sales", trial, trials(ready, api.Trial{State: api.TrialWaiting}), trials(ready))
 
@@ -166,7 +166,7 @@ func TestAppCommandsReportTheTrialAndExitAccordingly(t *testing.T) {
 	run("app list", "GET /v1/apps", api.Apps{Items: []api.App{twoVersions}})
 
 	// A script is warned of the API's question, and goes on.
-	question := &api.Problem{Status: 409, Code: api.CodeNeedsConsent, Cautions: &[]api.Caution{{Text: "this replaces app sales", Ask: api.AskPerson}}}
+	question := refusedFor(api.Caution{Kind: api.CodeNeedsConsent, Text: "this replaces app sales", Ask: api.AskPerson}).body.(*api.Problem)
 	run(deploy, "POST /v1/apps/sales/deploy", answer{status: 409, body: question}, api.PublishLine{Published: &api.Published{Files: 1, At: 812}})
 
 	// An engine that disappears during its trial is no success.

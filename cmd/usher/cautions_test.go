@@ -94,10 +94,9 @@ func TestClusterFilePassesOnTheAPIsSafeguards(t *testing.T) {
 }
 
 func TestCommandAsksOnceAboutWiderAccessAndQuestions(t *testing.T) {
-	both := refused(409, api.CodeWidensAccess, "this change widens access", "")
-	both.body.(*api.Problem).Widens = &[]api.Widening{{Text: "sign_in.provider changes", Named: true}}
-	both.body.(*api.Problem).Cautions = &[]api.Caution{{Text: "this signs everyone out", Ask: api.AskPerson}}
-	done := api.ProviderInUse{Meta: api.Meta{Cautions: both.body.(*api.Problem).Cautions}}
+	question := api.Caution{Kind: api.CodeNeedsConsent, Text: "this signs everyone out", Ask: api.AskPerson}
+	both := refusedFor(api.Widening{Text: "sign_in.provider changes", Named: true}.Caution(), question)
+	done := api.ProviderInUse{Meta: api.Meta{Cautions: &[]api.Caution{question}}}
 
 	f, server := newFixture(t), newFakeAPI(t)
 	server.on("POST /v1/providers/corp/use", both, done)

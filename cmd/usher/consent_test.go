@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// refusingAgent refuses a change until the caller has accepted its cautions. An old one names one kind at a time, as 0.11.0 does.
-func refusingAgent(isOld bool, cautions []api.Caution, done any) func(*http.Request) answer {
+// refusingAgent refuses a change until the caller has accepted its cautions.
+func refusingAgent(cautions []api.Caution, done any) func(*http.Request) answer {
 	return func(r *http.Request) answer {
 		isAccepted := map[api.Code]bool{
 			api.CodeNeedsConsent:      r.Header.Get(api.HeaderAsk) == "",
@@ -25,16 +25,7 @@ func refusingAgent(isOld bool, cautions []api.Caution, done any) func(*http.Requ
 			return answer{status: http.StatusOK, body: done}
 		}
 
-		p := &api.Problem{Status: http.StatusConflict, Code: open[0].Kind, Detail: open[0].Text}
-		switch {
-		case !isOld:
-			p.Cautions = &open
-		case p.Code == api.CodeWidensAccess:
-			p.Widens = &[]api.Widening{{Text: open[0].Text, Named: open[0].Ask == api.AskPerson}}
-		case p.Code == api.CodeNeedsConsent:
-			p.Cautions = &[]api.Caution{{Text: open[0].Text, Ask: open[0].Ask}}
-		}
-		return answer{status: p.Status, body: p}
+		return refusedFor(open...)
 	}
 }
 
@@ -50,35 +41,33 @@ func TestCommandAsksOnceAndLeavesToFlagsWhatOnlyTheyAccept(t *testing.T) {
 	type cautions = []api.Caution
 
 	for _, tt := range []struct {
-		line, route       string
-		cautions          cautions
-		isTerminal        bool
-		code              int
-		questions, ofOlds int // how often a person is asked, and how often with an old agent
+		line, route string
+		cautions    cautions
+		isTerminal  bool
+		code        int
+		questions   int // how often a person is asked
 	}{
-		{add, put, cautions{license, named, question}, true, 0, 1, 3},
-		{add, put, cautions{named, question}, false, 0, 0, 0},
-		{add, put, cautions{license, question}, false, 2, 0, 0},
-		{add + " --yes", put, cautions{license, named, question}, false, 0, 0, 0},
-		{add, put, cautions{unreachable, question}, true, 1, 0, 0},
-		{add + " --yes", put, cautions{unreachable, question}, false, 1, 0, 0},
-		{add + " --force", put, cautions{unreachable, question}, true, 0, 1, 1},
-		{add + " --yes", put, cautions{stranded, question}, true, 1, 0, 0},
+		{add, put, cautions{license, named, question}, true, 0, 1},
+		{add, put, cautions{named, question}, false, 0, 0},
+		{add, put, cautions{license, question}, false, 2, 0},
+		{add + " --yes", put, cautions{license, named, question}, false, 0, 0},
+		{add, put, cautions{unreachable, question}, true, 1, 0},
+		{add + " --yes", put, cautions{unreachable, question}, false, 1, 0},
+		{add + " --force", put, cautions{unreachable, question}, true, 0, 1},
+		{add + " --yes", put, cautions{stranded, question}, true, 1, 0},
 
 		// This command has no code for any question.
-		{"task add load --document a --every 1h", "PUT /v1/tasks/load", cautions{question}, true, 0, 1, 1},
+		{"task add load --document a --every 1h", "PUT /v1/tasks/load", cautions{question}, true, 0, 1},
 	} {
-		for isOld, questions := range map[bool]int{false: tt.questions, true: tt.ofOlds} {
-			f, server := newFixture(t), newFakeAPI(t)
-			server.fill()
-			server.answers[tt.route] = refusingAgent(isOld, tt.cautions, struct{}{})
-			f.Vars["USHER_ADDRESS"] = server.URL
-			f.Terminal.In, f.Stdin = tt.isTerminal, iotest.OneByteReader(strings.NewReader("y\ny\ny\n"))
+		f, server := newFixture(t), newFakeAPI(t)
+		server.fill()
+		server.answers[tt.route] = refusingAgent(tt.cautions, struct{}{})
+		f.Vars["USHER_ADDRESS"] = server.URL
+		f.Terminal.In, f.Stdin = tt.isTerminal, iotest.OneByteReader(strings.NewReader("y\ny\ny\n"))
 
-			code, _, said := f.Do(strings.Fields(tt.line)...)
-			if code != tt.code || strings.Count(said, "[y/N]") != questions || !strings.Contains(said, question.Text) && !isOld {
-				t.Errorf("%s (old agent: %t) exits with %d, want %d after %d questions:\n%s", tt.line, isOld, code, tt.code, questions, said)
-			}
+		code, _, said := f.Do(strings.Fields(tt.line)...)
+		if code != tt.code || strings.Count(said, "[y/N]") != tt.questions || !strings.Contains(said, question.Text) {
+			t.Errorf("%s exits with %d, want %d after %d questions:\n%s", tt.line, code, tt.code, tt.questions, said)
 		}
 	}
 }

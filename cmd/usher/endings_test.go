@@ -20,7 +20,7 @@ func TestChangeThatEndsPagesIsAnnouncedWithoutAQuestion(t *testing.T) {
 	server.fill()
 	server.answers[request] = func(r *http.Request) answer {
 		if r.Header.Get(api.HeaderAnnounce) != "" {
-			return answer{status: 409, body: &api.Problem{Code: api.CodeEndsPages, Detail: api.Endings{Pages: 3}.String()}}
+			return refusedFor(api.Caution{Kind: api.CodeEndsPages, Text: api.Endings{Pages: 3}.String()})
 		}
 		made = true
 		return answer{status: 200, body: struct{}{}}

@@ -48,7 +48,7 @@ func TestApplicationAddWithEngineURLSaysWhatWorks(t *testing.T) {
 			})
 			server.answers["PUT /v1/applications/wiki"] = func(r *http.Request) answer {
 				if !strings.Contains(r.URL.Query().Get("accept"), string(tt.doubt)) {
-					return refused(409, tt.doubt, "in doubt", "")
+					return refusedFor(api.Caution{Kind: tt.doubt, Text: "in doubt", Ask: api.AskAlways})
 				}
 				return answer{status: 200, body: api.Application{
 					Name: "wiki", ApplicationSpec: api.ApplicationSpec{Hosts: []string{"wiki.example"}}, EngineChecks: []api.EngineCheck{one, two},

@@ -147,6 +147,12 @@ func refused(status int, code api.Code, detail, next string) answer {
 	return answer{status: status, body: &api.Problem{Status: status, Code: code, Detail: detail, Next: next}}
 }
 
+// refusedFor is the refusal of a change whose cautions the caller has not accepted.
+func refusedFor(cautions ...api.Caution) answer {
+	p := &api.Problem{Status: http.StatusConflict, Code: cautions[0].Kind, Detail: cautions[0].Text, Cautions: &cautions}
+	return answer{status: p.Status, body: p}
+}
+
 func stale(body any) answer {
 	return answer{status: 200, body: body, header: map[string]string{"X-Usher-Stale": "true", "X-Usher-Age": "42"}}
 }
@@ -840,6 +846,7 @@ func (a *fakeAPI) fillLibraries() {
 	a.on("GET "+at+"/folder", api.LibraryFolder{
 		Folder: "/srv/usher/documents", Missing: []string{"2030/rates.csv", "sales.qvw"},
 		Problem: "folder /srv/usher/documents: the folder contains files that do not belong to the library; to use the folder anyway, run usher library confirm documents",
+		Cause:   "folder /srv/usher/documents: the folder contains files that do not belong to the library",
 		Aside:   []api.AsideFile{{Path: "rates.csv", Kept: ".usher/aside/1/rates.csv", At: commandtest.Ago(time.Hour), Size: 7}},
 	}, api.LibraryFolder{Folder: "/srv/usher/documents", Free: 5 << 30})
 	a.on("POST "+at+"/confirm", struct{}{})

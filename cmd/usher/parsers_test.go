@@ -24,7 +24,6 @@ import (
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qliksense"
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qlikview"
-	"github.com/ushercluster/usher/fsm"
 )
 
 // TestEveryParserRejectsCostlyFiles gives the parsers of users' files the shapes that exhaust a stack or multiply memory. Allocation
@@ -54,7 +53,7 @@ func TestEveryParserRejectsCostlyFiles(t *testing.T) {
 		"huge lengths":      fill("\x05\x02", "\x7f\xff\xff\xff", ""),
 	}
 	for parser, parse := range map[string]func([]byte) error{
-		"task file":             func(b []byte) error { _, err := taskspec.ParseFile(b, fsm.FeatureLevel); return err },
+		"task file":             func(b []byte) error { _, err := taskspec.ParseFile(b); return err },
 		"node configuration":    func(b []byte) error { _, err := config.Load("usher.yaml", b); return err },
 		"configuration of apps": func(b []byte) error { _, err := apps.ParseConfig(b); return err },
 		"request body":          func(b []byte) error { return rest.DecodeJSON(b, new(api.Settings), true) },

@@ -44,7 +44,7 @@ func TestCommandsThatEndAReplicaWaitForItsFilesOrAbandonThem(t *testing.T) {
 					return answer{status: 200, body: api.ClusterPlan{Changes: []api.ClusterChange{{Action: api.ChangeUpdate}}}}
 				}
 				if got = append(got, r.Header.Get(api.HeaderFiles)); len(got) < len(want) {
-					return refused(409, api.CodeFilesPending, "only node bi-1 has 7 files", "")
+					return refusedFor(api.Caution{Kind: api.CodeFilesPending, Text: "only node bi-1 has 7 files"})
 				}
 				return answer{status: 200, body: struct{}{}}
 			}

@@ -262,7 +262,7 @@ func TestRecoverPrintsItsConsequencesOrWhyItRefuses(t *testing.T) {
 func TestSnapshotListReportsEachFailedNodesOwnError(t *testing.T) {
 	f, server := newFixture(t), newFakeAPI(t)
 	server.on("GET /v1/snapshots", api.List[api.SavedSnapshot]{
-		Missing: []api.Ref{ref(id1, "bi-1")}, Failures: []string{"bi-1: permission denied"},
+		Missing: []api.Ref{ref(id1, "bi-1")}, Failures: []string{"bi-1: permission denied"}, Failed: []api.Ref{ref(id1, "bi-1")},
 	})
 	got := runCommand(t, f, server, "snapshot", "list")
 	if !strings.Contains(got, "exit 6") || !strings.Contains(got, "bi-1: permission denied") || strings.Contains(got, "did not respond") {

@@ -137,7 +137,7 @@ func (l Leaver) SetDisabled(cmd *fsm.PutUser, disabled *bool) (effects []string)
 // DropGroups makes cmd take the groups that the user loses from the user's tokens too, and describes that.
 func (l Leaver) DropGroups(cmd *fsm.PutUser) (effects []string) {
 	old := l.Stored.User(l.Name)
-	if old == nil || l.isProvidersUser() || l.Stored.FeatureLevel() < fsm.LevelHolders {
+	if old == nil || l.isProvidersUser() {
 		return nil
 	}
 	lost := grant.Lost(old.Groups, cmd.User.Groups)
@@ -178,7 +178,7 @@ func (l Leaver) ending(held api.HeldTokens, all bool) api.HeldTokens {
 	held.User = slices.DeleteFunc(held.User, func(t api.UserToken) bool { return !all && names.User(t.User) != l.Name })
 
 	// A join token counts as an admin token, because root on the machine that it admits is an administrator.
-	if l.Stored.FeatureLevel() < fsm.LevelHolders || l.isProvidersUser() && !all {
+	if l.isProvidersUser() && !all {
 		held.Join = nil
 	}
 	return held

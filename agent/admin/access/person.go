@@ -32,8 +32,7 @@ func (h *handlers) showUserAccess(c *rest.Call) (api.UserAccess, error) {
 	out.Grants, out.Places, out.Seats = rest.NonNil(held.GrantNames()), placesOf(v, given), held.Seats
 	out.Sessions, out.Missing = rest.NonNil(sessions.Items), sessions.Missing
 
-	// Below this level, a door would count the question as a wrong password.
-	if local := localUser(v, name); local != nil && v.FeatureLevel() >= fsm.LevelHolders && h.LockedFor != nil {
+	if local := localUser(v, name); local != nil && h.LockedFor != nil {
 		if wait := h.LockedFor(c.BoundedContext(), fsm.SignInProvider.In(v), projection.GuessedSubject(local)); wait > 0 {
 			out.LockedUntil = c.Now().Add(wait)
 		}

@@ -14,9 +14,6 @@ import (
 
 // This file adds appengine.ReadOnlyFile to each deployment, and to each new app that is uploaded as files. See ADR 0139 and 0168.
 
-// levelNewApps is the feature level from which uploads are marked. Below it, the result would depend on which node gets the request.
-const levelNewApps = 17
-
 // readOnlyMarks returns the changes that add that file to the named apps. It returns none while an engine would ignore the file, because
 // that engine would start an app now, and might fail to after its own upgrade, when no author is watching.
 func (h *Service) readOnlyMarks(c *rest.Call, row *fsm.Library, names ...string) (marks []fsm.FileChange, _ error) {
@@ -46,7 +43,7 @@ func (h *Service) MarkNewApps(c *rest.Call, row *fsm.Library, changes []fsm.File
 // newApps returns the apps that changes create. An app that is moved or restored is not new, and neither is one that brings its mark.
 func newApps(c *rest.Call, v fsm.View, row *fsm.Library, changes []fsm.FileChange, copies []string) []string {
 	isRestore := c.Request.Header.Get(api.HeaderRestore) != ""
-	if row.Name != api.AppsLibrary || isRestore || v.FeatureLevel() < levelNewApps {
+	if row.Name != api.AppsLibrary || isRestore {
 		return nil
 	}
 

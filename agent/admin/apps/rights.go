@@ -12,14 +12,13 @@ import (
 
 // endsWithApp reports whether the removal of an app revokes a token; see fsm.RemoveAppGrants.
 func endsWithApp(c *rest.Call, f appFolder, t api.Token) bool {
-	return f.view.FeatureLevel() >= fsm.LevelHolders && f.view.Token(t.ID).IsOnlyFor(f.name) && !c.Caller.Uses(t.ID)
+	return f.view.Token(t.ID).IsOnlyFor(f.name) && !c.Caller.Uses(t.ID)
 }
 
 // hasRightsToEnd reports whether the removal of an app ends anything that it holds.
 func hasRightsToEnd(c *rest.Call, f appFolder, held access.Holdings) bool {
-	hasSecrets := len(held.Secrets) > 0 && f.view.FeatureLevel() >= fsm.LevelHolders
 	hasTokens := slices.ContainsFunc(held.Tokens.API, func(t api.Token) bool { return endsWithApp(c, f, t) })
-	return len(held.Grants) > 0 || hasSecrets || hasTokens
+	return len(held.Grants) > 0 || len(held.Secrets) > 0 || hasTokens
 }
 
 // endRights ends what a removed app has held, and reports that in out.

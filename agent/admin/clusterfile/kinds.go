@@ -423,8 +423,7 @@ func taskOrder(entries []yamlfile.Pair) []string {
 }
 
 func putTask(p *planner, name string, in taskEntry) error {
-	spec := taskspec.ForLevel(in.TaskSpec, p.before.FeatureLevel())
-	row, err := taskspec.Row(name, spec)
+	row, err := taskspec.Row(name, in.TaskSpec)
 	if err != nil {
 		return err
 	}

@@ -53,9 +53,9 @@ func TestConsentsAddUpUntilTheApplicationIsSaved(t *testing.T) {
 	f := testCluster().with(fakeAPI{"PUT /v1/applications/grafana": func(r *http.Request) any {
 		switch {
 		case r.URL.Query().Get("accept") != string(api.CodeEngineUnreachable):
-			return &api.Problem{Status: http.StatusConflict, Code: api.CodeEngineUnreachable}
+			return refusedFor(api.Caution{Kind: api.CodeEngineUnreachable, Ask: api.AskAlways})
 		case r.Header.Get(api.HeaderWiden) != api.WidenAllow:
-			return &api.Problem{Status: http.StatusConflict, Code: api.CodeWidensAccess}
+			return refusedFor(api.Caution{Kind: api.CodeWidensAccess, Ask: api.AskAlways})
 		}
 		return struct{}{}
 	}})

@@ -25,8 +25,8 @@ func TestCertificateThatReplacesAutomaticOnesNeedsConsent(t *testing.T) {
 	f := testCluster().with(fakeAPI{
 		"POST /v1/certificates": func(r *http.Request) any {
 			if r.Header.Get(api.HeaderAsk) != "" {
-				question := api.Caution{Text: "this replaces the automatic certificates of www.example.com", Ask: api.AskPerson}
-				return &api.Problem{Status: http.StatusConflict, Code: api.CodeNeedsConsent, Cautions: &[]api.Caution{question}}
+				const text = "this replaces the automatic certificates of www.example.com"
+				return refusedFor(api.Caution{Kind: api.CodeNeedsConsent, Text: text, Ask: api.AskPerson})
 			}
 
 			added++

@@ -321,8 +321,11 @@ func checkMarkup(t *testing.T, page string) {
 
 // firstGrantAsks returns a cluster that has a question about a new grant.
 func firstGrantAsks() fakeAPI {
-	question := api.Caution{Text: "this is the first grant of application default, so it admits only user:<b>ada", Ask: api.AskAlways}
-	return noGrants().with(fakeAPI{"PUT /v1/grants/finance": &api.Problem{
-		Status: http.StatusConflict, Code: api.CodeNeedsConsent, Detail: question.Text, Cautions: &[]api.Caution{question},
-	}})
+	const text = "this is the first grant of application default, so it admits only user:<b>ada"
+	return noGrants().with(fakeAPI{"PUT /v1/grants/finance": refusedFor(api.Caution{Kind: api.CodeNeedsConsent, Text: text, Ask: api.AskAlways})})
+}
+
+// refusedFor is the refusal of a change whose caution the caller has not accepted.
+func refusedFor(c api.Caution) *api.Problem {
+	return &api.Problem{Status: http.StatusConflict, Code: c.Kind, Detail: c.Text, Cautions: &[]api.Caution{c}}
 }

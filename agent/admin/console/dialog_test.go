@@ -185,9 +185,7 @@ func TestFormsNeedConsentToWidenAccess(t *testing.T) {
 			case r.Header.Get(api.HeaderWiden) == api.WidenNever:
 				w.Header().Set("Content-Type", api.ProblemType)
 				w.WriteHeader(http.StatusConflict)
-				_ = json.NewEncoder(w).Encode(api.Problem{
-					Status: http.StatusConflict, Code: api.CodeWidensAccess, Detail: "this opens engine hr",
-				})
+				_ = json.NewEncoder(w).Encode(refusedFor(api.Widening{Text: "this opens engine hr"}.Caution()))
 			default:
 				made = true
 				_ = json.NewEncoder(w).Encode(struct{}{})

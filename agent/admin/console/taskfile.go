@@ -14,7 +14,6 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/charset"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
-	"github.com/ushercluster/usher/fsm"
 )
 
 // exportTasks returns all tasks as a download, in the format of usher task export.
@@ -56,8 +55,6 @@ const (
 
 // importTasks previews the changes in an uploaded file, and applies them once the user has confirmed that preview.
 func importTasks(v *request, form url.Values) (*pageModel, error) {
-	cluster, _ := v.api.Cluster(v.ctx()) // A limited token may not read it, but cannot create calls either.
-
 	text, err := charset.Text([]byte(form.Get("file")))
 	if err != nil {
 		return nil, &fieldError{"file", sentence(err.Error())}
@@ -65,7 +62,7 @@ func importTasks(v *request, form url.Values) (*pageModel, error) {
 	form.Set("file", text) // The preview keeps it in a hidden field, which would corrupt UTF-16.
 
 	v.console.parsing.Lock()
-	f, err := taskspec.ParseFile([]byte(text), cmp.Or(cluster.FeatureLevel, fsm.FeatureLevel))
+	f, err := taskspec.ParseFile([]byte(text))
 	v.console.parsing.Unlock()
 	if err != nil {
 		return nil, &fieldError{"file", sentence(err.Error())}

@@ -6,7 +6,6 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/excerpt"
-	"github.com/ushercluster/usher/fsm"
 )
 
 // settleWithin is how long a running node may take to publish what an interrupted run has left, before a warning says so.
@@ -18,11 +17,8 @@ func interruptionWarnings(s overview.State) (out []api.Warning) {
 		isDown := !s.Alive(n.ID)
 		var waiting []string
 		for _, i := range s.View.InterruptionsOn(n.ID) {
-			switch {
-			case i.Released, !isDown && s.Now < i.At.Add(settleWithin):
-			case i.Alone && s.View.FeatureLevel() < fsm.LevelRunOnce:
-				waiting = append(waiting, "task "+i.Task)
-			default:
+			isSettling := !isDown && s.Now < i.At.Add(settleWithin)
+			if !i.Released && !isSettling {
 				waiting = append(waiting, "task "+i.Task+" and the direct programs of its group")
 			}
 		}

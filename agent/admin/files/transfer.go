@@ -153,7 +153,7 @@ func targetFile(c *rest.Call) (*fsm.Library, string, error) {
 		return nil, "", err
 	}
 	path := library.PathOf(row.Name, c.Request.PathValue("path"))
-	if err := library.CheckUpload(c.Backend().View(), path); err != nil {
+	if err := fsm.CheckPath(path); err != nil {
 		return nil, "", err
 	}
 	if !c.Caller.Scope.IncludesFile(row.Name, path) {
@@ -362,7 +362,7 @@ func changesOf(c *rest.Call, in api.FileChanges) (*fsm.Library, []fsm.FileChange
 // ChangeOf validates a requested change and converts it for the state machine.
 func ChangeOf(c *rest.Call, v fsm.View, row *fsm.Library, in api.FileChange) (fsm.FileChange, error) {
 	out := fsm.FileChange{Path: library.PathOf(row.Name, in.Path), Deleted: in.Delete, Executable: in.Executable, Size: in.Size}
-	if err := library.CheckUpload(v, out.Path); err != nil {
+	if err := fsm.CheckPath(out.Path); err != nil {
 		return out, err
 	}
 	if !c.Caller.Scope.IncludesFile(row.Name, out.Path) {

@@ -112,15 +112,12 @@ func (c *Call) relay() bool {
 	return true
 }
 
-// socketRelayLevel is the feature level from which all nodes serve the callers of other nodes' sockets.
-const socketRelayLevel = 17
-
 // relayTarget returns the target of the relayed request, or "" if this request must be served here.
 func (c *Call) relayTarget() string {
 	if relayed, atDoor := c.Ctx.Value(doorKey{}).(bool); atDoor && !relayed {
 		return relayPath
 	}
-	if u, ok := c.Ctx.Value(socketKey{}).(socketUser); ok && !u.relayed && c.Backend().View().FeatureLevel() >= socketRelayLevel {
+	if u, ok := c.Ctx.Value(socketKey{}).(socketUser); ok && !u.relayed {
 		return relayPath + "?" + url.Values{"user": {u.name}, "role": {string(u.role)}}.Encode()
 	}
 	return ""

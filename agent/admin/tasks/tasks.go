@@ -170,7 +170,6 @@ func (h *handlers) taskIn(c *rest.Call, v fsm.View) (api.Task, error) {
 }
 
 func (h *handlers) putTask(c *rest.Call, in api.TaskSpec) (api.Task, error) {
-	in = taskspec.ForLevel(in, c.Backend().View().FeatureLevel())
 	row, err := taskspec.Row(taskName(c), in)
 	if err != nil {
 		return api.Task{}, rest.Invalid(err.Error(), "")

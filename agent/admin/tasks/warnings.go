@@ -54,7 +54,7 @@ func (a *Index) impossibleWarnings(s overview.State) (out []api.Warning) {
 // skippedWarnings names the tasks whose last due time was skipped for an overlap within the last day.
 func skippedWarnings(s overview.State) (out []api.Warning) {
 	for o := range s.View.EndedSince(s.Now.Time().Add(-dayOfRuns)) {
-		if scheduler.SkippedForOverlap(o) && overran(s.View, s.View.Task(o.Task)) == o {
+		if o.Overlapped && overran(s.View, s.View.Task(o.Task)) == o {
 			w := overview.NewWarning(api.WarnTaskSkipped, api.WarningObject{Kind: "task", Name: o.Task},
 				fmt.Sprintf("the run of task %s that was due %s was skipped, because the previous one had not ended", o.Task,
 					o.Due.Time().Format(overview.TimeFormat)), "to let runs wait: usher task set "+hint.POSIX().Quote(o.Task)+" --overlap queue-one")
@@ -78,7 +78,7 @@ func overran(v fsm.View, t *fsm.Task) (skipped *fsm.Occurrence) {
 		case o.Manual:
 		case skipped != nil && skipped.Due.Time().Sub(o.Due.Time()) < pollingInterval:
 			return nil
-		case skipped != nil, !scheduler.SkippedForOverlap(o):
+		case skipped != nil, !o.Overlapped:
 			return skipped
 		default:
 			skipped = o

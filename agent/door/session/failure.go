@@ -87,7 +87,7 @@ type NoSeat struct {
 	Free time.Duration // time until a seat may be free; 0 if unknown
 	Away bool          // the cluster was unreachable, so another node may have a seat
 
-	Cause fsm.SeatCause // "" from an agent of 0.11.0
+	Cause fsm.SeatCause
 }
 
 func (e *NoSeat) Error() string { return e.Text }

@@ -106,7 +106,7 @@ type AttemptRequest struct {
 	Right   bool   `json:"right,omitempty"`  // the attempt succeeded; if false, an attempt is about to be made
 	Deputy  bool   `json:"deputy,omitempty"` // the two counting doors are unreachable, so the receiver counts in their place
 	Ticket  bool   `json:"ticket,omitempty"` // Account identifies a Kerberos ticket, which may be used only once
-	Peek    bool   `json:"peek,omitempty"`   // no attempt is made; needs feature level 17
+	Peek    bool   `json:"peek,omitempty"`   // no attempt is made
 }
 
 // AttemptResponse says how long the user must wait. 0 allows the attempt.

@@ -44,15 +44,15 @@ const maxName = 255
 // Escape returns a name that is valid on all systems unless it is too long, and differs from all other results in more than case.
 func Escape(name string) string {
 	// A side file must keep the name of its database.
-	if database := DatabaseOf(name); IsLong(database) {
+	if database := DatabaseOf(name); isLong(database) {
 		return escapeLong(database) + name[len(database):]
 	}
 	return escapeCase(name)
 }
 
-// IsLong reports whether Escape gives a name the form that needs fsm.LevelLongNames.
-func IsLong(name string) bool {
-	mayBeLong := len(escapedPrefix)+3*len(name) > maxName // Every scan asks this about every name.
+// isLong reports whether a name would be too long if it were escaped as usual.
+func isLong(name string) bool {
+	mayBeLong := len(escapedPrefix)+3*len(name) > maxName
 	return mayBeLong && len(escapeCase(DatabaseOf(name))) > maxName
 }
 

@@ -55,8 +55,8 @@ func quoteBreaks(value any) any {
 	return value
 }
 
-// ParseFile parses a task file in YAML or JSON, for a cluster at a feature level. Unknown keys are errors.
-func ParseFile(text []byte, level uint32) (File, error) {
+// ParseFile parses a task file in YAML or JSON. Unknown keys are errors.
+func ParseFile(text []byte) (File, error) {
 	f := File{Tasks: map[string]api.TaskSpec{}}
 	whole, err := yamlfile.ReadExport(text)
 	if err != nil {
@@ -87,7 +87,7 @@ func ParseFile(text []byte, level uint32) (File, error) {
 		if spec.Document == "" && spec.HTTP == nil && spec.Program == "" {
 			return f, fmt.Errorf("line %d: task %.64s does nothing: it needs a document, http or a program", t.Line, t.Key)
 		}
-		f.Tasks[t.Key] = WithDefaults(ForLevel(spec, level))
+		f.Tasks[t.Key] = WithDefaults(spec)
 	}
 	return f, nil
 }

@@ -28,7 +28,7 @@ func TestReimportingExportedTasksChangesNothing(t *testing.T) {
 	}}
 	text, err := f.YAML()
 	testkit.OK(t, err)
-	again, err := taskspec.ParseFile(text, fsm.FeatureLevel)
+	again, err := taskspec.ParseFile(text)
 	if d := cmp.Diff(f, again); d != "" || err != nil {
 		t.Errorf("ParseFile of the export: error %v (-want +got):\n%s\n%s", err, d, text)
 	}
@@ -47,7 +47,7 @@ func TestEquivalentSpellingsInTaskFileDoNotCountAsChanges(t *testing.T) {
 	f, err := taskspec.ParseFile([]byte(`tasks: {a: {
   http: {url: "https://example.com/", header: {Authorization: "Bearer ${secret:hook}"}},
   triggers: [after up  succeeded, every 60m, continuous, "once 2030-01-31T06:00:00+01:00"], not_while: [0 22 * * sat for 360m],
-  start: 2029-01-01T00:00:00+01:00, priority: 100, spread: one, overlap: skip, missed: run-latest}}`), fsm.FeatureLevel)
+  start: 2029-01-01T00:00:00+01:00, priority: 100, spread: one, overlap: skip, missed: run-latest}}`))
 	testkit.OK(t, err)
 	now := api.Task{Name: "a", TaskSpec: api.TaskSpec{
 		HTTP: &api.HTTPCall{Method: "GET", URL: "https://example.com/",
@@ -82,7 +82,7 @@ func TestTaskFileKeepsValuesAsTyped(t *testing.T) {
     start: 2030-01-31 06:00:00
     tag: 007
     every: 90m
-`), fsm.FeatureLevel)
+`))
 	want := map[string]api.TaskSpec{
 		"2030": {
 			HTTP: &api.HTTPCall{
@@ -117,7 +117,7 @@ func TestEveryTaskFieldSurvivesExportAndImport(t *testing.T) {
 	}
 	text, err := taskspec.File{Tasks: map[string]api.TaskSpec{"a": all}}.YAML()
 	testkit.OK(t, err)
-	got, err := taskspec.ParseFile(text, fsm.FeatureLevel)
+	got, err := taskspec.ParseFile(text)
 	if diff := cmp.Diff(all, got.Tasks["a"]); diff != "" || err != nil {
 		t.Errorf("ParseFile: error %v (-want +got):\n%s", err, diff)
 	}
@@ -139,11 +139,11 @@ func TestParseFileRejectsMalformedTaskFiles(t *testing.T) {
 		"tasks: {a: {document: d, every: 1h}}\n---\ntasks: {b: {document: d}}": "line 2: a second document begins here",
 		"tasks: {a: {document: d, priority: 010}}":                             "010 is 10 to some programs and 8 to others",
 	} {
-		if _, err := taskspec.ParseFile([]byte(text), fsm.FeatureLevel); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := taskspec.ParseFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("ParseFile(%q) = %v, want %q", text, err, want)
 		}
 	}
-	if f, err := taskspec.ParseFile([]byte("tasks: {}"), fsm.FeatureLevel); err != nil || len(f.Tasks) != 0 {
+	if f, err := taskspec.ParseFile([]byte("tasks: {}")); err != nil || len(f.Tasks) != 0 {
 		t.Errorf("ParseFile of a file without tasks = %+v, %v, want no tasks and no error", f, err)
 	}
 }
@@ -165,7 +165,7 @@ func TestImportFlagsTasksThatClusterWouldReject(t *testing.T) {
 		"{load: {document: d, triggers: [after a]}, a: {document: d, triggers: [after load any]}}": "load: the tasks would start each other for ever: ",
 		"{a: {document: d, triggers: [after a]}}":                                                  "a: the tasks would start each other for ever: a -> a",
 	} {
-		f, err := taskspec.ParseFile([]byte("tasks: "+text), fsm.FeatureLevel)
+		f, err := taskspec.ParseFile([]byte("tasks: " + text))
 		testkit.OK(t, err)
 		if _, ok := f.Tasks["load"]; !ok {
 			f.Tasks["load"] = now[0].TaskSpec
@@ -206,7 +206,7 @@ func checkExport(t *testing.T, text string) {
 	if err != nil {
 		t.Fatalf("YAML of a task with %q = %v, want success", text, err)
 	}
-	again, err := taskspec.ParseFile(file, fsm.FeatureLevel)
+	again, err := taskspec.ParseFile(file)
 	if d := cmp.Diff(f, again); err != nil || d != "" {
 		t.Fatalf("%q: %v (-exported +imported):\n%s\n%s", text, err, d, file)
 	}
@@ -266,7 +266,7 @@ func TestImportAcceptsDirectWritesAndNamesTheRuleForAProgramsName(t *testing.T) 
 		"{program: export, every: 1h, writes: [direct, data/*]}": `"direct" is not a valid file pattern`,
 		"{program: EXPORT, every: 1h}":                           "a-z, 0-9",
 	} {
-		f, err := taskspec.ParseFile([]byte("tasks: {t: "+task+"}"), fsm.FeatureLevel)
+		f, err := taskspec.ParseFile([]byte("tasks: {t: " + task + "}"))
 		testkit.OK(t, err)
 
 		changes := f.Changes(nil, false)
@@ -278,22 +278,20 @@ func TestImportAcceptsDirectWritesAndNamesTheRuleForAProgramsName(t *testing.T) 
 }
 
 func TestWorkThatMustNotBeRepeatedGetsOneAttemptByDefault(t *testing.T) {
-	for task, want := range map[string][2]int{
-		"{http: {url: u, method: POST}}":              {1, 1},
-		"{http: {url: u, method: PATCH}}":             {1, 1},
-		"{program: p}":                                {3, 1},
-		"{program: p, attempts: 3}":                   {3, 3},
-		"{http: {url: u, method: POST}, attempts: 3}": {3, 3},
-		"{http: {url: u, method: PUT}}":               {3, 3},
-		"{http: {url: u}}":                            {3, 3},
-		"{document: d}":                               {3, 3},
+	for task, want := range map[string]int{
+		"{http: {url: u, method: POST}}":              1,
+		"{http: {url: u, method: PATCH}}":             1,
+		"{program: p}":                                1,
+		"{program: p, attempts: 3}":                   3,
+		"{http: {url: u, method: POST}, attempts: 3}": 3,
+		"{http: {url: u, method: PUT}}":               3,
+		"{http: {url: u}}":                            3,
+		"{document: d}":                               3,
 	} {
-		for i, level := range []uint32{fsm.LevelRunOnce - 1, fsm.LevelRunOnce} {
-			f, err := taskspec.ParseFile([]byte("tasks: {t: "+task+"}"), level)
-			testkit.OK(t, err)
-			if got := f.Tasks["t"].Attempts; got != want[i] {
-				t.Errorf("at level %d, %s has %d attempts, want %d", level, task, got, want[i])
-			}
+		f, err := taskspec.ParseFile([]byte("tasks: {t: " + task + "}"))
+		testkit.OK(t, err)
+		if got := f.Tasks["t"].Attempts; got != want {
+			t.Errorf("%s has %d attempts, want %d", task, got, want)
 		}
 	}
 }

@@ -43,18 +43,6 @@ func Writes(patterns []string) []string {
 	return slices.Compact(out)
 }
 
-// ForLevel returns a spec with the attempts that it gets in a cluster at a feature level.
-func ForLevel(t api.TaskSpec, level uint32) api.TaskSpec {
-	// Until the upgrade is complete, an agent of 0.11.0 would spend a program's only attempt on a run that could not begin.
-	isEarly := t.Program != "" && level < fsm.LevelRunOnce
-	if runsOnce(t) && !isEarly {
-		t.Attempts = cmp.Or(t.Attempts, 1)
-	}
-
-	t.Attempts = cmp.Or(t.Attempts, defaultAttempts)
-	return t
-}
-
 // RunsOnce reports whether work that has begun is not repeated by default, because a second attempt would do it again. That holds for
 // programs, and for calls with the method POST or PATCH.
 func RunsOnce(action fsm.Action, method string) bool {
@@ -75,7 +63,7 @@ func ForEdit(t api.TaskSpec) api.TaskSpec {
 }
 
 // WithDefaults fills in the defaults and writes every value as the API shows it, so that two specs
-// of the same task are equal. The defaults are those of the newest feature level; for a cluster, call ForLevel first.
+// of the same task are equal.
 func WithDefaults(t api.TaskSpec) api.TaskSpec {
 	t.Start = t.Start.UTC()
 	t.Writes = Writes(t.Writes)
@@ -91,7 +79,10 @@ func WithDefaults(t api.TaskSpec) api.TaskSpec {
 			t.NotWhile[i] = w.String()
 		}
 	}
-	t = ForLevel(t, fsm.FeatureLevel)
+	if runsOnce(t) {
+		t.Attempts = cmp.Or(t.Attempts, 1)
+	}
+	t.Attempts = cmp.Or(t.Attempts, defaultAttempts)
 	if t.Timeout == 0 {
 		t.Timeout = api.Duration(defaultTimeout)
 	}
@@ -201,6 +192,4 @@ func Of(t *fsm.Task, files *fsm.TaskFiles) api.TaskSpec {
 }
 
 // Reason returns the message of an error in a task without the task's name in front, for callers that name the task themselves.
-//
-// It has to cut the text: below feature level 17, the state's hash covers the messages of fsm.CheckTask, so they cannot change.
 func Reason(task string, err error) string { return strings.TrimPrefix(err.Error(), "task "+task+": ") }

@@ -182,13 +182,11 @@ func readLog(c *command.Call, lines int) (all api.List[api.DocumentLine], _ erro
 			all = page
 		}
 
-		// An engine that has not been restarted since 0.10.0 repeats its last lines.
-		items := slices.DeleteFunc(page.Items, func(l api.DocumentLine) bool { return !before.IsZero() && !l.Time.Before(before) })
-		pages = append(pages, items)
-		if len(items) < size {
+		pages = append(pages, page.Items)
+		if len(page.Items) < size {
 			break
 		}
-		lines, before = lines-size, items[0].Time
+		lines, before = lines-size, page.Items[0].Time
 	}
 
 	slices.Reverse(pages)

@@ -450,20 +450,14 @@ func libraryConfirm(c *command.Call) error {
 	}
 	spec := api.ConfirmSpec{PutBack: c.CLI.Bool("put-back")}
 
-	// The problem's advice is to run this very command.
-	why := f.Cause
-	if why == "" { // An agent of 0.11.0 sends only the whole text.
-		why, _, _ = strings.Cut(f.Problem, "; ")
-	}
-
 	switch {
 	case f.Gone > 0 && !spec.PutBack:
 		err = c.Confirm("delete %s in library %s on all nodes, because they have disappeared from %s", output.Plural(f.Gone, "file"),
 			name, f.Folder)
 	case f.Gone == 0 && spec.PutBack:
 		return command.Usage("see usher library status "+name, "there are no files to restore")
-	case f.Gone == 0:
-		err = c.Confirm("%s: let library %s use the folder, and set aside the files that differ", why, name)
+	case f.Gone == 0: // The whole problem would advise running this very command.
+		err = c.Confirm("%s: let library %s use the folder, and set aside the files that differ", f.Cause, name)
 	}
 	if err != nil {
 		return err

@@ -211,9 +211,6 @@ func restoreKinds(c *command.Call, s *snapshot.Snapshot, only []string) error {
 		return err
 	}
 
-	if p.Cause == "" && strings.HasPrefix(p.Detail, "line ") { // An agent of 0.11.0 sends only the whole text.
-		_, p.Cause, _ = strings.Cut(p.Detail, ": ")
-	}
 	if p.Cause != "" { // Drop the line number, because the user never sees the exported file.
 		p.Detail, p.Next = p.Cause, "nothing was changed; use --only to add what is missing, or to leave this out"
 	}

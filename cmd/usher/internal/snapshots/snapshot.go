@@ -152,12 +152,7 @@ func snapshotList(c *command.Call) error {
 			})
 		}
 		o.Table([]string{"NODE", "SAVED", "SIZE", "FILE", "LIBRARIES", "KEY"}, rows)
-		o.Missing(slices.DeleteFunc(slices.Clone(l.Missing), func(n api.Ref) bool {
-			if len(l.Failed) == 0 { // An agent of 0.11.0 sends only the texts.
-				return slices.ContainsFunc(l.Failures, func(why string) bool { return strings.HasPrefix(why, n.Name+": ") })
-			}
-			return slices.Contains(l.Failed, n)
-		}))
+		o.Missing(slices.DeleteFunc(slices.Clone(l.Missing), func(n api.Ref) bool { return slices.Contains(l.Failed, n) }))
 	})
 	if err == nil && len(l.Failures) > 0 {
 		return command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: %s", output.Printable(strings.Join(l.Failures, "; "))),

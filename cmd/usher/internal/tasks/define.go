@@ -20,7 +20,6 @@ import (
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -304,8 +303,7 @@ func taskImport(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	cluster, _ := c.Invoke(c.API.Cluster) // A limited token may not read it, but cannot create calls either.
-	f, err := taskspec.ParseFile(text, cmp.Or(cluster.FeatureLevel, fsm.FeatureLevel))
+	f, err := taskspec.ParseFile(text)
 	if err != nil {
 		return command.ImportError(c.Arg(0), "use the format of usher task export", err)
 	}

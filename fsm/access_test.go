@@ -248,9 +248,6 @@ func TestAuditOmitsChangesAndAddressAtOldFeatureLevels(t *testing.T) {
 	it := r.item(&SetSetting{Key: "log.level", Value: "warn"})
 	it.Actor.From = "192.0.2.7"
 	r.apply(it)
-	if a := r.f.View().TrimActor(it.Actor); a.From != "" || a.ID != it.Actor.ID {
-		t.Errorf("TrimActor() = %+v, want the ID without the address", a)
-	}
 	for a := range r.f.View().AuditBefore(1 << 60) {
 		if a.From != "" || a.Changes != nil {
 			t.Errorf("audit row = %+v at feature level %d, want no address and no changes", a, r.f.View().Cluster().FeatureLevel)

@@ -62,7 +62,7 @@ func (c *SetAppSecret) apply(t *tx) *Error {
 	case len(c.Sealed) > MaxSecretBytes+64:
 		return refuse(CodeInvalid, "secret %s is longer than %d bytes", c.Variable, MaxSecretBytes)
 	case get[*DataKey](t.txn, tableDataKeys, c.KeyID) == nil:
-		return refuse(CodeConflict, "data key %d was replaced meanwhile: try again", c.KeyID)
+		return refuse(CodeConflict, "data key %d has just been replaced: try again", c.KeyID)
 	case old == nil && (len(v.Secrets(AppSecrets)) >= MaxAppSecrets || len(v.Secrets(AppSecret(c.App, ""))) >= MaxSecretsPerApp):
 		return refuse(CodeLimit, "an app can have %d secrets, and all apps together %d; remove some", MaxSecretsPerApp, MaxAppSecrets)
 	}

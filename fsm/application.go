@@ -326,7 +326,7 @@ func (c *PutApplication) apply(t *tx) *Error {
 	if old != nil {
 		m = old.Meta
 	} else if count(t.txn, tableApplications) >= MaxApplications {
-		return refuse(CodeLimit, "there are %d applications, the limit", MaxApplications)
+		return refuse(CodeLimit, "there are %d applications, which is the limit", MaxApplications)
 	}
 	if err := match(c.If, m, "application "+row.Name); err != nil {
 		return err
@@ -382,30 +382,31 @@ func (a *Application) normalize(level uint32) *Error {
 	}
 	switch {
 	case a.Name == DefaultApplication:
-		return refuse(CodeInvalid, "%s is the application that has what no other one claims: use usher setting for it, or another name",
+		return refuse(CodeInvalid, "%s is the built-in application; configure it with usher setting, or choose another name",
 			DefaultApplication)
 	case len(a.Hosts) == 0 || len(a.Hosts) > maxApplicationHosts:
-		return refuse(CodeInvalid, "application %s: name 1 to %d hosts", a.Name, maxApplicationHosts)
+		return refuse(CodeInvalid, "application %s: specify 1 to %d hosts", a.Name, maxApplicationHosts)
 	case len(a.Engines) == 0 || len(a.Engines) > maxPatterns:
-		return refuse(CodeInvalid, "application %s: name its engines by 1 to %d patterns", a.Name, maxPatterns)
+		return refuse(CodeInvalid, "application %s: specify its engines with 1 to %d patterns", a.Name, maxPatterns)
 	case len(a.Maintenance) > maxNoticeBytes || !utf8.ValidString(a.Maintenance):
-		return refuse(CodeInvalid, "application %s: a maintenance text is UTF-8 of at most %d bytes", a.Name, maxNoticeBytes)
+		return refuse(CodeInvalid, "application %s: a maintenance text must be UTF-8 text of at most %d bytes", a.Name, maxNoticeBytes)
 	}
 	for _, host := range a.Hosts {
 		name, path, below := strings.Cut(host, "/")
 		if below && (level < levelSignIn || !ValidPrefix(path)) {
 			return refuse(CodeInvalid,
-				"%q: a path begins and ends with '/', and has words of letters, digits and -._~ between, such as /wiki/",
+				"%q: a path must begin and end with '/', and its segments may contain only letters, digits and -._~, such as /wiki/",
 				clip("/"+path, 64))
 		}
 		isAny := name == AnyHost && level >= LevelAnyHost
 		if !ValidHost(name) && !isAny {
-			return refuse(CodeInvalid, "%q is no host: write a name such as app.example.com or *.example.com, without a port, and in the form xn--... if it has other letters", clip(host, 64))
+			return refuse(CodeInvalid, "%q is not a valid host; use a name such as app.example.com or *.example.com, without a port, "+
+				"and in the form xn--... if it has non-ASCII letters", clip(host, 64))
 		}
 	}
 	for _, p := range a.Engines {
 		if p == "" || len(p) > MaxNameBytes || strings.Trim(p, "abcdefghijklmnopqrstuvwxyz0123456789-.*?") != "" {
-			return refuse(CodeInvalid, "%q is no pattern of engines' names: use a-z, 0-9, '-', '.', * and ?", clip(p, 64))
+			return refuse(CodeInvalid, "%q is not a valid pattern of engines' names: use a-z, 0-9, '-', '.', * and ?", clip(p, 64))
 		}
 	}
 	for _, fields := range [][]Pair{a.Request, a.Answer} {
@@ -436,14 +437,14 @@ func (a *Application) normalizeSettings(level uint32) *Error {
 			return err
 		// Levels below levelApplications have no applications, so they are checked as if they were that level.
 		case !possible || from > max(level, levelApplications):
-			return refuse(CodeInvalid, "setting %s is the same for all applications: use usher setting set", p.Key)
+			return refuse(CodeInvalid, "setting %s cannot be set per application: use usher setting set", p.Key)
 		}
 		out = append(out, Pair{p.Key, canon})
 	}
 	slices.SortFunc(out, func(a, b Pair) int { return strings.Compare(a.Key, b.Key) })
 	for i := 1; i < len(out); i++ {
 		if out[i].Key == out[i-1].Key {
-			return refuse(CodeInvalid, "setting %q is named twice", out[i].Key)
+			return refuse(CodeInvalid, "setting %q is listed twice", out[i].Key)
 		}
 	}
 	a.Settings = out
@@ -482,12 +483,12 @@ func checkHeaders(fields []Pair) *Error {
 		switch {
 		case f.Key == "" || len(f.Key) > MaxNameBytes ||
 			strings.Trim(f.Key, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") != "":
-			return refuse(CodeInvalid, "%q is no name of a header: use letters, digits and '-'", clip(f.Key, 64))
+			return refuse(CodeInvalid, "%q is not a valid name for a header: use letters, digits and '-'", clip(f.Key, 64))
 		case len(f.Value) > maxHeaderBytes || !isTrimmedLine(f.Value):
-			return refuse(CodeInvalid, "header %s: the value is one line of at most %d bytes, without spaces around it",
+			return refuse(CodeInvalid, "header %s: the value must be one line of at most %d bytes, without spaces around it",
 				f.Key, maxHeaderBytes)
 		case slices.ContainsFunc(fields[:i], func(other Pair) bool { return unicode15.EqualFold(other.Key, f.Key) }):
-			return refuse(CodeInvalid, "header %s is named twice", f.Key)
+			return refuse(CodeInvalid, "header %s is listed twice", f.Key)
 		}
 	}
 	return nil

@@ -372,7 +372,7 @@ func (c *MoveSession) apply(*tx) *Error {
 	}
 	for _, name := range []string{c.From, c.To} {
 		if node, engine, _ := strings.Cut(name, "/"); !peer.ValidName(node) || !peer.ValidName(engine) {
-			return refuse(CodeInvalid, "%q is no engine: use NODE/ENGINE", clip(name, 64))
+			return refuse(CodeInvalid, "%q is not a valid engine; use NODE/ENGINE", clip(name, 64))
 		}
 	}
 	return nil

@@ -113,7 +113,7 @@ func (c *PutAuthority) auditSummary() (string, string) { return "ca", string(c.P
 func (c *PutAuthority) apply(t *tx) *Error {
 	old, cluster := get[*Authority](t.txn, tableAuthority, tableAuthority), t.cluster()
 	if old == nil || cluster == nil {
-		return refuse(CodeNotFound, "nobody asked for a new CA")
+		return refuse(CodeNotFound, "no CA replacement is in progress")
 	}
 	if err := match(c.If, old.Meta, "the CA's row"); err != nil {
 		return err

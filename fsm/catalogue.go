@@ -109,7 +109,7 @@ func (t *tx) checkCatalogueLimits(row *CatalogueEntry, isNew bool) *Error {
 	}
 	switch {
 	case isNew && rows >= MaxCatalogue:
-		return refuse(CodeLimit, "the catalogue has %d entries, the limit", MaxCatalogue)
+		return refuse(CodeLimit, "the catalogue has %d entries, which is the limit", MaxCatalogue)
 	case pictures > maxPictures:
 		return refuse(CodeLimit, "all pictures of the catalogue together may have %d MiB: make this one smaller, or remove others",
 			maxPictures>>20)
@@ -119,19 +119,19 @@ func (t *tx) checkCatalogueLimits(row *CatalogueEntry, isNew bool) *Error {
 
 func (e *CatalogueEntry) check() *Error {
 	if !isLine(e.Document, 2*MaxNameBytes) || e.Document == "" {
-		return refuse(CodeInvalid, "the name of a document is one line of 1 to %d bytes", 2*MaxNameBytes)
+		return refuse(CodeInvalid, "the name of a document must be one line of 1 to %d bytes", 2*MaxNameBytes)
 	}
 	for _, f := range []struct {
 		name, text string
 		most       int
 	}{{"title", e.Title, maxTitleBytes}, {"text", e.Text, maxAboutBytes}, {"category", e.Category, maxCategoryBytes}} {
 		if !isLine(f.text, f.most) {
-			return refuse(CodeInvalid, "%s: the %s is one line of at most %d bytes", clip(e.Document, 64), f.name, f.most)
+			return refuse(CodeInvalid, "%s: the %s must be one line of at most %d bytes", clip(e.Document, 64), f.name, f.most)
 		}
 	}
 	switch {
 	case len(e.Picture) > MaxPictureBytes:
-		return refuse(CodeInvalid, "%s: the picture has %d bytes, and may have %d: make it smaller",
+		return refuse(CodeInvalid, "%s: the picture has %d bytes, but the limit is %d: make it smaller",
 			clip(e.Document, 64), len(e.Picture), MaxPictureBytes)
 	case len(e.Picture) > 0 && PictureType(e.Picture) == "":
 		return refuse(CodeInvalid, "%s: the picture is neither PNG, JPEG, GIF nor WebP", clip(e.Document, 64))

@@ -92,7 +92,7 @@ func (t *tx) putCertificate(row Certificate, keyID uint64, sealed []byte) *Error
 	case old == nil && count(t.txn, tableCertificates) >= MaxCertificates, len(sealed) > MaxCertificateBytes+64:
 		return refuse(CodeLimit, "a cluster holds at most %d certificates of %d bytes each", MaxCertificates, MaxCertificateBytes)
 	case len(sealed) > 0 && get[*DataKey](t.txn, tableDataKeys, keyID) == nil:
-		return refuse(CodeConflict, "data key %d was replaced meanwhile: try again", keyID)
+		return refuse(CodeConflict, "data key %d has just been replaced: try again", keyID)
 	}
 	row.Meta = t.fresh()
 	if old != nil {

@@ -25,7 +25,7 @@ func (c *SetClock) apply(t *tx) *Error {
 	case c.To < cluster.Born:
 		return refuse(CodeInvalid, "%s is before the cluster was made", c.To.Time().Format(time.RFC3339))
 	case c.To == t.now:
-		return refuse(CodeState, "it is that time already")
+		return refuse(CodeState, "the cluster's clock is already at that time")
 	}
 	if c.To < t.now {
 		t.endExpired(c.To)

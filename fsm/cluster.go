@@ -40,7 +40,7 @@ func (c *InitCluster) auditSummary() (string, string) { return c.Name, "uuid " +
 
 func (c *InitCluster) apply(t *tx) *Error {
 	if t.cluster() != nil {
-		return refuse(CodeExists, "the cluster exists already")
+		return refuse(CodeExists, "the cluster already exists")
 	}
 	if err := checkNode(&c.Node); err != nil {
 		return err

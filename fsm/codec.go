@@ -42,7 +42,7 @@ func Encode(c Command) ([]byte, error) {
 		return nil, fmt.Errorf("encode %s: %w", c.kind(), err)
 	}
 	if len(body) > MaxCommandBytes {
-		return nil, refuse(CodeLimit, "%s: %d bytes, a command has at most %d", c.kind(), len(body), MaxCommandBytes)
+		return nil, refuse(CodeLimit, "%s: %d bytes is too large; the limit for a command is %d", c.kind(), len(body), MaxCommandBytes)
 	}
 	return append(b, body...), nil
 }

@@ -278,7 +278,10 @@ func TestCommandsWithoutTrailingFieldsStillDecode(t *testing.T) {
 func TestSnapshotEncodingDoesNotChange(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "session.scope", Value: "document"})
-	r.refused(CodeNotFound, &RemoveTask{Name: "x"})
+	rejected, err := EncodeEntry(Entry{Now: StampOf(r.now), Items: []Item{r.item(&RemoveTask{Name: "x"})}})
+	testkit.OK(t, err)
+	applyWithTexts(t, r.f, rejected, func(int, Result) string { return `there is no task "x"` })
+
 	s, err := r.f.Snapshot()
 	testkit.OK(t, err)
 	var b bytes.Buffer

@@ -32,7 +32,7 @@ func TestDecisionsDoNotDependOnTheCompiler(t *testing.T) {
 	r.parsedSettings()
 	r.formattedTriggers()
 
-	fmt.Fprintf(&r.log, "= %s\n", r.f.View().Hash())
+	fmt.Fprintf(&r.log, "= %s\n", releasedHash(r.f))
 	r.compare()
 }
 
@@ -136,16 +136,16 @@ func TestSourceUsesNoUnpinnedTableOrParser(t *testing.T) {
 		}
 	}
 
-	// refuse pins only the plain verb.
-	anyQuote, flaggedQuote := regexp.MustCompile(`%[-+# 0-9.]*q`), regexp.MustCompile(`%[-+# 0-9.]+q`)
+	// Which characters %q escapes depends on the compiler, so it must not be used for a text that is stored in a row.
+	quote := regexp.MustCompile(`%[-+# 0-9.]*q`)
 	for _, call := range sourceNodes[*ast.CallExpr](t, "*.go") {
-		name, forbidden := types.ExprString(call.Fun), anyQuote
-		if name == "refuse" {
-			forbidden = flaggedQuote
+		name := types.ExprString(call.Fun)
+		if name == "refuse" || name == "fmt.Errorf" {
+			continue
 		}
 		for _, arg := range call.Args {
-			if format := literalsIn(arg); forbidden.MatchString(format) {
-				t.Errorf("%s gets the format %s; want a plain %%q only in refuse, and unicode15.Quote elsewhere", name, format)
+			if format := literalsIn(arg); quote.MatchString(format) {
+				t.Errorf("%s gets the format %s; want %%q only in rejections and errors", name, format)
 			}
 		}
 	}

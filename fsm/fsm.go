@@ -112,8 +112,8 @@ func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command, deferred bool) (Resul
 	}
 	if f.mem.forgotten(it.Known, f.rev) {
 		return Result{Revision: f.rev, Code: CodeExpired, Message: fmt.Sprintf(
-			"this command was first tried at revision %d, too long ago to know whether it was carried out: read the state and decide anew",
-			it.Known)}, nil
+			"this command was first tried at revision %d, too long ago to know whether it was applied; "+
+				"check the current state before you retry", it.Known)}, nil
 	}
 	f.rev++
 	t := &tx{txn: txn, rev: f.rev, now: f.now, actor: it.Actor, last: &f.last, ended: &f.ended, tasks: &f.tasks, deferred: deferred}
@@ -123,12 +123,12 @@ func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command, deferred bool) (Resul
 		f.now = t.clock
 	}
 
-	// The chain starts again when it stops covering texts. A later release that has reworded a rejection can then replay the older part
-	// of the log, and still arrive at the same chain. Rows that already differ are found by the hourly comparison.
+	// Below levelCodeHash, the releases also hashed the texts of rejections. The chain starts again at that level, so that a node that
+	// replays the older part of the log arrives at the same one. Rows that already differ are found by the hourly comparison.
 	if level < levelCodeHash && levelIn(txn) >= levelCodeHash {
 		f.mem.chain = [32]byte{}
 	}
-	f.mem.remember(it.ID, f.rev, err, level)
+	f.mem.remember(it.ID, f.rev, err)
 	if keyed {
 		t.rememberKeyed(it.ID, err)
 	}
@@ -279,8 +279,14 @@ func (f *FSM) ChainSum(revision uint64) Sum {
 	return 0
 }
 
-// ChainSum returns the checksum of all commands and results that led to the view.
-func (v View) ChainSum() Sum { return sumOf(v.chain[:]) }
+// ChainSum returns the checksum of all commands and results that led to the view. It is unknown below levelCodeHash, where older releases
+// compute another one.
+func (v View) ChainSum() Sum {
+	if v.FeatureLevel() < levelCodeHash {
+		return 0
+	}
+	return sumOf(v.chain[:])
+}
 
 // TakeHourly returns the state as it was after the first entry of the latest hour. It returns each such view only once.
 func (f *FSM) TakeHourly() (View, bool) {
@@ -290,7 +296,12 @@ func (f *FSM) TakeHourly() (View, bool) {
 	return View{}, false
 }
 
-// WholeSum returns a checksum of the hash chain and all rows. It reads the whole state.
-func (v View) WholeSum() Sum { return sumOf(v.hash()) }
+// WholeSum returns a checksum of the hash chain and all rows. It reads the whole state. Like ChainSum, it is unknown below levelCodeHash.
+func (v View) WholeSum() Sum {
+	if v.FeatureLevel() < levelCodeHash {
+		return 0
+	}
+	return sumOf(v.hash())
+}
 
 func (s Stamp) hour() int64 { return int64(s) / int64(time.Hour) }

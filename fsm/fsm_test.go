@@ -382,7 +382,7 @@ func TestReplicasReachTheSameHash(t *testing.T) {
 }
 
 func TestReplicasTakeHourlyViewAtTheSameRevision(t *testing.T) {
-	a, b := newReplica(t), newReplica(t)
+	a, b := newInitializedReplica(t), newInitializedReplica(t)
 	var taken []uint64
 	for i := range 50 {
 		for _, r := range []*replica{a, b} {
@@ -405,8 +405,7 @@ func TestReplicasTakeHourlyViewAtTheSameRevision(t *testing.T) {
 }
 
 func TestChainSumIsKnownOnlyForRecentRevisions(t *testing.T) {
-	r := newReplica(t)
-	r.do(&RenameCluster{Name: "x"})
+	r := newInitializedReplica(t)
 	first := r.f.View()
 	r.do(&RenameCluster{Name: "y"})
 	if got := r.f.ChainSum(1); got == 0 || got != first.ChainSum() || got == r.f.ChainSum(2) || r.f.ChainSum(3) != 0 {

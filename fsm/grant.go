@@ -135,7 +135,7 @@ func (c *PutGrant) apply(t *tx) *Error {
 	if old != nil {
 		m = old.Meta
 	} else if count(t.txn, tableGrants) >= MaxGrants {
-		return refuse(CodeLimit, "there are %d grants, the limit: patterns and groups need fewer", MaxGrants)
+		return refuse(CodeLimit, "there are %d grants, which is the limit: use patterns and groups to combine some", MaxGrants)
 	}
 	if err := match(c.If, m, "grant "+row.Name); err != nil {
 		return err
@@ -162,21 +162,21 @@ func (g *Grant) check(level uint32) *Error {
 	}
 	switch {
 	case (g.Document == "") == (g.Path == ""):
-		return refuse(CodeInvalid, "grant %s: name either documents or paths", g.Name)
+		return refuse(CodeInvalid, "grant %s: specify either a document pattern or a path pattern", g.Name)
 	case !line(g.Document + g.Path):
-		return refuse(CodeInvalid, "grant %s: a pattern is one line of 1 to %d bytes, such as Finance*", g.Name, maxGrantBytes)
+		return refuse(CodeInvalid, "grant %s: a pattern must be one line of 1 to %d bytes, such as Finance*", g.Name, maxGrantBytes)
 	case g.Path != "" && (g.Path[0] != '/' || strings.Contains(g.Path, "//") || strings.ContainsAny(g.Path, `;\`)):
-		return refuse(CodeInvalid, "grant %s: %q: a path begins with a slash, such as /reports/*, and has no //, ; or \\",
+		return refuse(CodeInvalid, "grant %s: %q: a path must begin with a slash, such as /reports/*, and must not contain //, ; or \\",
 			g.Name, clip(g.Path, 64))
 	case encodedCharacter.MatchString(g.Document + g.Path): // the door rejects such names, so the grant would protect nothing
-		return refuse(CodeInvalid, "grant %s: %q: write names as they read, and not as browsers encode them: a space in place of %%20",
+		return refuse(CodeInvalid, "grant %s: %q: do not URL-encode names; for example, use a space instead of %%20",
 			g.Name, clip(g.Document+g.Path, 64))
 	case g.Reach != "" && g.Reach != ReachPath && g.Reach != ReachApplication:
 		return refuse(CodeInvalid, "grant %s: %q is not a reach: use %s or %s", g.Name, clip(g.Reach, 64), ReachPath, ReachApplication)
 	case g.Reach != "" && g.Path == "":
 		return refuse(CodeInvalid, "grant %s: only a grant for paths has a reach: leave it out", g.Name)
 	case len(g.To) == 0 && level < LevelLeavers || len(g.To) > maxGranted:
-		return refuse(CodeInvalid, "grant %s: say to whom, by 1 to %d entries", g.Name, maxGranted)
+		return refuse(CodeInvalid, "grant %s: specify who gets access, with 1 to %d entries", g.Name, maxGranted)
 	}
 	for _, to := range g.To {
 		kind, name, _ := strings.Cut(to, ":")
@@ -184,7 +184,8 @@ func (g *Grant) check(level uint32) *Error {
 		hasKind := kind == "user" || kind == "group"
 		isNamed := hasKind && unicode15.TrimSpace(name) != "" && line(to)
 		if !isEveryone && !isNamed {
-			return refuse(CodeInvalid, "grant %s: %q names nobody: write user:NAME, group:NAME, signed-in or anyone", g.Name, clip(to, 64))
+			return refuse(CodeInvalid, "grant %s: %q is not a user or group; use user:NAME, group:NAME, signed-in (all who have "+
+				"signed in) or anyone (also without a sign-in)", g.Name, clip(to, 64))
 		}
 	}
 	g.To = sortedUnique(g.To)

@@ -67,14 +67,14 @@ func (c *CreateJoinToken) apply(t *tx) *Error {
 		return refuse(CodeInvalid, "uses %d: use 1 to %d", c.Uses, MaxNodes)
 	}
 	if c.Expires <= t.now {
-		return refuse(CodeInvalid, "the join token would have expired already")
+		return refuse(CodeInvalid, "the join token's expiry must be in the future")
 	}
 	if get[*JoinToken](t.txn, tableJoinTokens, c.ID) != nil {
 		return refuse(CodeExists, "join token %s exists", c.ID)
 	}
 	if c.Replace != "" {
 		if c.Uses != 1 {
-			return refuse(CodeInvalid, "a join token that replaces a node has exactly one use")
+			return refuse(CodeInvalid, "a join token that replaces a node must have exactly one use")
 		}
 		if t.nodeByName(c.Replace) == nil {
 			return refuse(CodeNotFound, "there is no node named %q to replace", clip(c.Replace, 64))
@@ -113,7 +113,7 @@ func (t *tx) makeRoomForJoinToken() *Error {
 		}
 	}
 	if first == nil || t.cluster() == nil || t.cluster().FeatureLevel < levelClock {
-		return refuse(CodeLimit, "there are %d join tokens, the limit: revoke some", MaxTokens)
+		return refuse(CodeLimit, "there are %d join tokens, which is the limit: revoke some", MaxTokens)
 	}
 	t.del(tableJoinTokens, first)
 	return nil

@@ -54,7 +54,11 @@ func (r *recorder) warningList(when string, raised bool) {
 	name, want := "replica-warnings-"+when, []CarrierWarning{{"first", "one text"}, {"second", "another"}}
 	library := r.ok(&PutLibrary{Name: name, Copies: 1, Least: 1}).Revision
 	report := &ReportCarrier{Node: r.f.View().Nodes()[0].ID, Library: library, Disk: []byte(name[len(name)-16:]), Folder: "/" + name}
-	report.SetWarnings(want, r.f.View().FeatureLevel())
+	if raised {
+		report.SetWarnings(want)
+	} else {
+		report.Problem = warningsHeader + "first one text\nsecond another\n"
+	}
 	r.ok(report)
 
 	row := restored(r.t, r.f).View().Carrier(library, report.Node)

@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,8 +21,8 @@ import (
 )
 
 // testdata/level-N records what nodes decide at feature level N. Every later version must decide exactly the same,
-// because old and new nodes share a cluster during an upgrade, and even the text of a rejection is part of the hash
-// chain. log.golden is a log with its results:
+// because old and new nodes share a cluster during an upgrade. Only the text of a rejection may differ; see
+// applyWithTexts. log.golden is a log with its results:
 //
 //	> entry                       as Raft delivers it, in hexadecimal
 //	< revision kind code message  the result of each command in the entry
@@ -40,35 +41,57 @@ type recorder struct {
 	log   strings.Builder
 	large bool // the state is large, so its rows are hashed only in the final snapshot
 	files map[string][]byte
+
+	released []string // the results in a frozen log that have not been recorded yet
 }
 
 func newRecorder(t *testing.T, dir string) *recorder {
-	return &recorder{replica: newReplica(t), dir: dir, actor: Actor{Kind: ActorToken, ID: "admin"}, files: map[string][]byte{}}
+	r := &recorder{replica: newReplica(t), dir: dir, actor: Actor{Kind: ActorToken, ID: "admin"}, files: map[string][]byte{}}
+	if isFrozen(filepath.Join(dir, "log.golden")) {
+		r.released = slices.DeleteFunc(strings.Split(r.golden(), "\n"), func(line string) bool { return !strings.HasPrefix(line, "< ") })
+	}
+	return r
 }
 
 // enter applies an entry and records the results.
 func (r *recorder) enter(entry []byte) []Result {
 	r.t.Helper()
-	results, err := r.f.Apply(entry)
-	testkit.OK(r.t, err)
 	decoded, err := DecodeEntry(entry)
 	testkit.OK(r.t, err)
 	fmt.Fprintf(&r.log, "> %x\n", entry)
-	for i, res := range results {
+
+	results := applyWithTexts(r.t, r.f, entry, func(i int, res Result) string {
 		kind := Kind(binary.BigEndian.Uint16(decoded.Items[i].Command[1:]))
-		line := fmt.Sprintf("< %d %s %s %s", res.Revision, kind, res.Code, res.Message)
-		if strings.Contains(line, "\n") {
-			r.t.Fatalf("the result is %q, want a single line", line)
+		decision := fmt.Sprintf("< %d %s %s ", res.Revision, kind, res.Code)
+		if strings.Contains(res.Message, "\n") {
+			r.t.Fatalf("the result is %q, want a single line", decision+res.Message)
 		}
-		r.log.WriteString(strings.TrimRight(line, " ") + "\n")
-	}
-	v := r.f.View()
-	fmt.Fprintf(&r.log, "= %x", v.chain)
+
+		text := r.releasedText(decision, res.Message)
+		r.log.WriteString(strings.TrimRight(decision+text, " ") + "\n")
+		return text
+	})
+
+	fmt.Fprintf(&r.log, "= %x", r.f.mem.chain)
 	if !r.large {
-		fmt.Fprintf(&r.log, " %s", v.Hash())
+		fmt.Fprintf(&r.log, " %s", releasedHash(r.f))
 	}
 	r.log.WriteString("\n")
 	return results
+}
+
+// releasedText returns the text of the next result in a frozen log if that result has the same decision, and otherwise own.
+func (r *recorder) releasedText(decision, own string) string {
+	if len(r.released) == 0 {
+		return own
+	}
+
+	text, isSame := strings.CutPrefix(r.released[0], decision)
+	r.released = r.released[1:]
+	if !isSame {
+		return own
+	}
+	return text
 }
 
 // try applies one command in its own entry.
@@ -114,7 +137,7 @@ func (r *recorder) restore(file string) {
 		r.t.Fatalf("Restore(%s) = %v, want no error", file, err)
 	}
 	r.large = true
-	fmt.Fprintf(&r.log, "restore %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
+	fmt.Fprintf(&r.log, "restore %s\n= %x %s\n", file, r.f.mem.chain, releasedHash(r.f))
 }
 
 // snapshot saves the current state in r.files.
@@ -126,7 +149,7 @@ func (r *recorder) snapshot(file string) {
 	_, err = s.WriteTo(&b)
 	testkit.OK(r.t, err)
 	r.files[file] = b.Bytes()
-	fmt.Fprintf(&r.log, "snapshot %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
+	fmt.Fprintf(&r.log, "snapshot %s\n= %x %s\n", file, r.f.mem.chain, releasedHash(r.f))
 }
 
 // replay executes the steps of a log.

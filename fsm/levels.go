@@ -4,7 +4,7 @@ package fsm
 // nodes support it.
 //
 // Levels up to 17 are released and must never change. Any change to what Apply decides, including a default, a limit or
-// the text of a released rejection, must take effect only if the cluster is at level 18, which is not released yet.
+// a text that is stored in a row, must take effect only if the cluster is at level 18, which is not released yet.
 // Otherwise old and new nodes diverge during a rolling upgrade.
 const FeatureLevel = 18
 

@@ -138,31 +138,9 @@ func (c *Carrier) CodecDecodeSelf(d *codec.Decoder) {
 // CarrierWarning is a problem that needs attention but does not stop a replica from being updated.
 type CarrierWarning struct{ Code, Text string }
 
-// fitWarnings returns the warnings with their texts on one line each, and truncated so that all fit into one report.
-func fitWarnings(all []CarrierWarning) (out []CarrierWarning) {
-	for _, w := range all {
-		room := (maxProblemBytes-len(warningsHeader))/len(all) - len(w.Code+" \n")
-		text := printable(w.Text)
-		out = append(out, CarrierWarning{w.Code, strings.ToValidUTF8(text[:min(len(text), max(room, 0))], "")})
-	}
-	return out
-}
-
-// warningsHeader begins a Carrier.Problem that holds warnings, one "CODE TEXT" on each line.
+// warningsHeader begins a Carrier.Problem that holds warnings, one "CODE TEXT" on each line. Only reports from below
+// feature level 17 have that form.
 const warningsHeader = "warnings:\n"
-
-// PackWarnings encodes warnings for Carrier.Problem, where they are kept below feature level 17.
-func PackWarnings(all []CarrierWarning) string {
-	if len(all) == 0 {
-		return ""
-	}
-
-	out := warningsHeader
-	for _, w := range fitWarnings(all) {
-		out += w.Code + " " + w.Text + "\n"
-	}
-	return out
-}
 
 // Stopped returns why the replica is not being updated, or "" if it is.
 func (c *Carrier) Stopped() string {
@@ -419,7 +397,7 @@ func (c *PutLibrary) check() *Error {
 	case c.Copies < 1 || c.Copies > MaxCopies:
 		return refuse(CodeInvalid, "a publication can wait for 1 to %d copies", MaxCopies)
 	case c.Least < 1 || c.Least > c.Copies:
-		return refuse(CodeInvalid, "at least 1 copy is needed, and no more than the %d that a publication waits for", c.Copies)
+		return refuse(CodeInvalid, "the minimum number of copies must be between 1 and the %d that a publication waits for", c.Copies)
 	case c.Quota < 0:
 		return refuse(CodeInvalid, "a quota cannot be negative")
 	case len(c.Nodes) > maxPatterns || len(c.Ignore) > maxPatterns:
@@ -433,7 +411,7 @@ func (c *PutLibrary) check() *Error {
 	for _, p := range c.Ignore {
 		if p == "" || len(p) > 2*MaxNameBytes || !utf8.ValidString(p) ||
 			strings.ContainsFunc(p, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-			return refuse(CodeInvalid, "%q is no pattern of paths: use 1 to %d printable bytes with * and ?", clip(p, 64), 2*MaxNameBytes)
+			return refuse(CodeInvalid, "%q is not a valid pattern of paths: use 1 to %d printable bytes with * and ?", clip(p, 64), 2*MaxNameBytes)
 		}
 	}
 	return nil
@@ -454,7 +432,7 @@ func (c *PutLibrary) put(t *tx, oneWriter []string) *Error {
 	if old != nil {
 		row = *old
 	} else if count(t.txn, tableLibraries) >= MaxLibraries {
-		return refuse(CodeLimit, "there are %d libraries, the limit", MaxLibraries)
+		return refuse(CodeLimit, "there are %d libraries, which is the limit", MaxLibraries)
 	}
 	if err := match(c.If, row.Meta, "library "+c.Name); err != nil {
 		return err
@@ -529,13 +507,15 @@ func (c *ReportCarrier) CodecDecodeSelf(d *codec.Decoder) {
 	d.MustDecode((*plain)(c))
 }
 
-// SetWarnings adds warnings to a report that has no Problem, in the form for the cluster's feature level. It truncates long texts.
-func (c *ReportCarrier) SetWarnings(all []CarrierWarning, level uint32) {
-	if level < levelWarningList {
-		c.Problem = PackWarnings(all)
-		return
+// SetWarnings adds warnings to a report that has no Problem. It puts each text on one line, and truncates them so that all fit.
+func (c *ReportCarrier) SetWarnings(all []CarrierWarning) {
+	c.WarningList = nil
+	for _, w := range all {
+		room := maxProblemBytes/len(all) - len(w.Code) - 2 // The limit counts a separator before each code and text.
+		text := printable(w.Text)
+		text = strings.ToValidUTF8(text[:min(len(text), max(room, 0))], "")
+		c.WarningList = append(c.WarningList, CarrierWarning{w.Code, text})
 	}
-	c.WarningList = fitWarnings(all)
 }
 
 func (c *ReportCarrier) level() uint32 {
@@ -572,7 +552,7 @@ func (c *ReportCarrier) apply(t *tx) *Error {
 
 	switch {
 	case get[*Node](t.txn, tableNodes, string(c.Node)) == nil:
-		return refuse(CodeRemoved, "node %s is no member", clip(string(c.Node), 32))
+		return refuse(CodeRemoved, "node %s is not a member of the cluster", clip(string(c.Node), 32))
 	case libraryByID(t.txn, c.Library) == nil:
 		return refuse(CodeNotFound, "the library was removed")
 	case len(c.Disk) != 16 || c.Folder == "" || len(c.Folder) > maxFolderBytes || !utf8.ValidString(c.Folder) ||
@@ -581,7 +561,7 @@ func (c *ReportCarrier) apply(t *tx) *Error {
 	}
 	for other := range each[*Carrier](t.txn, tableCarriers) {
 		if string(other.Disk) == string(c.Disk) && (other.Library != c.Library || other.Node != c.Node) {
-			return refuse(CodeExists, "the folder %s is that of node %s already: machines cannot share one, nor have a copy of one",
+			return refuse(CodeExists, "the folder %s belongs to node %s already: a library folder cannot be shared or cloned between machines",
 				c.Folder, t.nodeName(other.Node))
 		}
 	}
@@ -685,7 +665,7 @@ func (c *SweepFiles) auditSummary() (string, string) { return "", "" }
 func (c *SweepFiles) apply(t *tx) *Error {
 	parts, files := expiredParts(t.txn, t.now), first(sweepSize, orphans(t.txn))
 	if len(parts)+len(files) == 0 {
-		return refuse(CodeState, "there is nothing that nobody needs")
+		return refuse(CodeState, "there is nothing to clean up")
 	}
 	for _, s := range parts {
 		t.del(tableStaged, s)

@@ -28,7 +28,7 @@ func checkPath(path string) *Error {
 	case !utf8.ValidString(path):
 		return bad("it is not UTF-8")
 	case strings.HasPrefix(path, "/"):
-		return bad("it begins with /, and is relative to the library")
+		return bad("it begins with /, but must be relative to the library")
 	}
 	names := strings.Split(path, "/")
 	if len(names) > maxPathDepth {
@@ -73,13 +73,13 @@ func badName(name string) string {
 	stem = strings.TrimRight(stem, " ")
 	switch stem {
 	case "CON", "PRN", "AUX", "NUL", "CONIN$", "CONOUT$":
-		return "Windows has a device of that name"
+		return "Windows reserves that name for a device"
 	}
 	if port, ok := strings.CutPrefix(stem, "COM"); ok && isPort(port) {
-		return "Windows has a device of that name"
+		return "Windows reserves that name for a device"
 	}
 	if port, ok := strings.CutPrefix(stem, "LPT"); ok && isPort(port) {
-		return "Windows has a device of that name"
+		return "Windows reserves that name for a device"
 	}
 	return ""
 }

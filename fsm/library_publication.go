@@ -30,10 +30,10 @@ func (c *StageFiles) Sender() string { return string(c.Node) }
 
 func (c *StageFiles) apply(t *tx) *Error {
 	if get[*Carrier](t.txn, tableCarriers, replicaKey(c.Library, c.Node)) == nil {
-		return refuse(CodeState, "the node does not carry the library")
+		return refuse(CodeState, "the node has no replica of the library")
 	}
 	if c.Publication == (PublicationID{}) || len(c.Changes) == 0 {
-		return refuse(CodeInvalid, "a part of a publication has an ID and changes")
+		return refuse(CodeInvalid, "each part of a publication needs an ID and at least one change")
 	}
 	for i := range c.Changes {
 		if err := c.Changes[i].check(); err != nil {
@@ -43,7 +43,7 @@ func (c *StageFiles) apply(t *tx) *Error {
 	parts, files := stagedOf(t.txn, c.Publication), t.countStaged(c.Changes)
 	for _, p := range parts {
 		if p.Library != c.Library || p.Node != c.Node {
-			return refuse(CodeExists, "the publication is another's")
+			return refuse(CodeExists, "the publication belongs to another node or library")
 		}
 		if p.Part != c.Part {
 			files += t.countStaged(p.Changes)
@@ -56,7 +56,7 @@ func (c *StageFiles) apply(t *tx) *Error {
 		return err
 	}
 	if c.Part == len(parts) && count(t.txn, tableStaged) >= maxStagedParts {
-		return refuse(CodeLimit, "too many publications are on their way: try again later")
+		return refuse(CodeLimit, "too many publications are in progress: try again later")
 	}
 	t.put(tableStaged, &Staged{
 		Meta: t.fresh(), Publication: c.Publication, Part: c.Part, Library: c.Library,
@@ -102,11 +102,11 @@ func (c *UnstageFiles) Sender() string { return string(c.Node) }
 func (c *UnstageFiles) apply(t *tx) *Error {
 	parts := stagedOf(t.txn, c.Publication)
 	if len(parts) == 0 {
-		return refuse(CodeExpired, "the publication took effect, or was given up")
+		return refuse(CodeExpired, "the publication was already completed or abandoned")
 	}
 	for _, p := range parts {
 		if p.Node != c.Node {
-			return refuse(CodeInvalid, "the publication is another's")
+			return refuse(CodeInvalid, "the publication belongs to another node or library")
 		}
 	}
 	for _, p := range parts {
@@ -220,7 +220,7 @@ func (t *tx) checkPublication(l *Library, p Publication) (checkedPublication, *E
 		changes = append(changes, part.Changes...)
 	}
 	if len(changes) == 0 || len(changes) != p.Files {
-		return none, refuse(CodeExpired, "of %d changes %d are left: the publication was given up, or took effect", p.Files, len(changes))
+		return none, refuse(CodeExpired, "of %d changes %d are still staged: the publication was already completed or abandoned", p.Files, len(changes))
 	}
 	if err := t.checkDisks(l, p.Disks); err != nil {
 		return none, err
@@ -255,14 +255,14 @@ func (t *tx) checkDisks(l *Library, disks []uint64) *Error {
 	replicas, good := replicasOf(t.txn, l.ID()), 0
 	for i, d := range disks {
 		if slices.Contains(disks[:i], d) {
-			return refuse(CodeInvalid, "disk %d is named twice", d)
+			return refuse(CodeInvalid, "disk %d is listed twice", d)
 		}
 		if slices.ContainsFunc(replicas, func(c *Carrier) bool { return c.Number == d }) {
 			good++
 		}
 	}
 	if good < l.Least || good < len(disks) || good > MaxCopies {
-		return refuse(CodeState, "%d disks of the library have the bytes, of %d that said so; it needs %d", good, len(disks), l.Least)
+		return refuse(CodeState, "%d disks of the library have the content, out of %d that reported it; the minimum is %d", good, len(disks), l.Least)
 	}
 	return nil
 }
@@ -320,7 +320,7 @@ func checkReplaced(c *FileChange, old *File) *Error {
 	is, exists := old.Present()
 	switch {
 	case exists && old.Path != c.Path:
-		return refuse(CodeExists, "%s is there as %s: Windows takes both for one file", c.Path, old.Path)
+		return refuse(CodeExists, "%s already exists as %s: Windows treats both as the same file", c.Path, old.Path)
 	case c.Deleted && !exists:
 		return refuse(CodeNotFound, "there is no file %s", c.Path)
 	case c.If == 0, is.Since != 0 && is.Continues(uint64(c.If)):
@@ -343,7 +343,7 @@ func (t *tx) checkLibraryLimits(l *Library) *Error {
 	}
 	if rows > MaxFiles && l.Rows > old.Rows {
 		return refuse(CodeLimit,
-			"libraries have at most %d files together, with deleted ones whose past versions are kept: usher library clean", MaxFiles)
+			"libraries have at most %d files in total, including deleted files with past versions; run usher library clean", MaxFiles)
 	}
 	if l.Quota > 0 && l.Bytes > l.Quota && l.Bytes > old.Bytes {
 		return refuse(CodeLimit, "library %s would have %d bytes, and its quota is %d", l.Name, l.Bytes, l.Quota)
@@ -392,7 +392,8 @@ func belowFile(path, file string) *Error {
 }
 
 func otherSpelling(path, as string) *Error {
-	return refuse(CodeExists, "a folder of %s is there in another spelling, as in %s: Windows takes both for one", path, as)
+	return refuse(CodeExists, "a folder of %s already exists with different capitalization, as in %s: "+
+		"Windows treats both as the same folder", path, as)
 }
 
 // stays reports whether the file exists and the publication does not change it. Changed files are checked separately.

@@ -196,11 +196,16 @@ func FuzzCarrierWarnings(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		(&Carrier{Problem: text}).Warnings()
-		c := &Carrier{Problem: PackWarnings([]CarrierWarning{{"first", text}, {"second", text}, {"third", "short"}})}
-		got := c.Warnings()
-		if len(c.Problem) > maxProblemBytes || !utf8.ValidString(c.Problem) || c.Stopped() != "" ||
-			len(got) != 3 || got[0].Code != "first" || got[2] != (CarrierWarning{"third", "short"}) {
-			t.Errorf("Warnings() of %q = %q, want the three packed warnings in valid, bounded text", c.Problem, got)
+
+		var c ReportCarrier
+		c.SetWarnings([]CarrierWarning{{"first", text}, {"second", text}, {"third", "short"}})
+		got, all := c.WarningList, ""
+		for _, w := range got {
+			all += " " + w.Code + " " + w.Text
+		}
+		isValid := len(all) <= maxProblemBytes && utf8.ValidString(all) && !strings.Contains(all, "\n")
+		if !isValid || len(got) != 3 || got[0].Code != "first" || got[2] != (CarrierWarning{"third", "short"}) {
+			t.Errorf("the report has the warnings %q, want all three in one line of valid, bounded text", got)
 		}
 	})
 }

@@ -328,7 +328,7 @@ func (c *ApplyLicense) apply(t *tx) *Error {
 		t.dropSecret(LicenseSecret)
 	} else {
 		if get[*DataKey](t.txn, tableDataKeys, c.KeyID) == nil {
-			return refuse(CodeConflict, "data key %d was replaced meanwhile: try again", c.KeyID)
+			return refuse(CodeConflict, "data key %d has just been replaced: try again", c.KeyID)
 		}
 		t.putSecret(LicenseSecret, c.KeyID, c.Sealed)
 	}
@@ -360,7 +360,7 @@ func (t *tx) recordLicense(old, row *License) {
 func (c *ApplyLicense) check() *Error {
 	if c.Text == "" {
 		if len(c.Terms)+len(c.Sealed) > 0 {
-			return refuse(CodeInvalid, "no license has no terms")
+			return refuse(CodeInvalid, "a request to remove the license cannot contain terms")
 		}
 		return nil
 	}
@@ -372,7 +372,7 @@ func (c *ApplyLicense) check() *Error {
 		switch term.Kind {
 		case SeatNamed, SeatDocument, SeatSession, SeatUsage, CountNodes, CountTokens:
 		default:
-			return refuse(CodeInvalid, "a license does not count %q", clip(string(term.Kind), 32))
+			return refuse(CodeInvalid, "unknown kind of license term %q", clip(string(term.Kind), 32))
 		}
 		if term.Count < 0 || term.Count > maxCount || term.Until != 0 && term.Until <= term.From {
 			return refuse(CodeInvalid, "%s %d from %d to %d makes no sense", term.Kind, term.Count, term.From, term.Until)

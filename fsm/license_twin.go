@@ -55,11 +55,11 @@ func (c *ReportTwin) Sender() string { return c.Node }
 func (c *ReportTwin) apply(t *tx) *Error {
 	l := licenseOf(t.txn)
 	if l == nil || l.Number != c.License {
-		return refuse(CodeConflict, "license %d is not in force any more", c.License)
+		return refuse(CodeConflict, "license %d is no longer in effect", c.License)
 	}
 	if c.Cluster == "" || len(c.Cluster) > MaxNameBytes || len(c.Name) > MaxNameBytes ||
 		len(c.Authority) > sha256.Size || c.Cluster == t.cluster().UUID {
-		return refuse(CodeInvalid, "%q is no other cluster", clip(c.Cluster, 64))
+		return refuse(CodeInvalid, "%q does not identify another cluster", clip(c.Cluster, 64))
 	}
 	old := get[*LicenseTwin](t.txn, tableTwins, c.Cluster)
 	if c.Gone {

@@ -115,7 +115,7 @@ func (c *AdmitNode) apply(t *tx) *Error {
 		return err
 	}
 	if get[*Removed](t.txn, tableRemoved, string(c.Node.ID)) != nil {
-		return refuse(CodeRemoved, "node %s was removed from the cluster: delete its data directory and join anew", c.Node.ID)
+		return refuse(CodeRemoved, "node %s was removed from the cluster: delete its data directory and join again", c.Node.ID)
 	}
 	row := c.Node
 	row.Meta, row.State, row.Joined = t.fresh(), peer.StateActive, t.now
@@ -128,7 +128,8 @@ func (c *AdmitNode) apply(t *tx) *Error {
 	holder := t.nodeByName(row.Name)
 	replaced := holder != nil && holder.ID != row.ID
 	if replaced && !unicode15.EqualFold(tok.Replace, holder.Name) {
-		return refuse(CodeExists, "the name %q is taken by node %s: choose another with --name, or make a join token with --replace %s",
+		return refuse(CodeExists, "the name %q is taken by node %s: choose another with --name; only if that node is lost "+
+			"permanently, create a join token with --replace %s",
 			row.Name, holder.ID, row.Name)
 	}
 	if known == nil && !replaced && count(t.txn, tableNodes) >= MaxNodes {
@@ -324,7 +325,7 @@ func (c *SetNodeState) apply(t *tx) *Error {
 		return refuse(CodeInvalid, "reason: at most %d bytes", 4*MaxNameBytes)
 	}
 	if t.actor.Audited() && (c.Reason == ReasonLicense || c.Reason == ReasonReplaced || c.Reason == ReasonDrained) {
-		return refuse(CodeInvalid, "the reason %q is for the cluster itself, which goes by it: use other words", c.Reason)
+		return refuse(CodeInvalid, "the reason %q is reserved for automatic state changes; use a different text", c.Reason)
 	}
 	old := get[*Node](t.txn, tableNodes, string(c.ID))
 	if old == nil {
@@ -453,7 +454,7 @@ func (c *OfferWork) apply(t *tx) *Error {
 		return refuse(CodeInvalid, "node %s: %d runs at a time: use 1 to %d", c.ID, c.Slots, MaxSlots)
 	}
 	if len(c.Programs) > MaxPrograms || slices.ContainsFunc(c.Programs, func(s string) bool { return !peer.ValidName(s) }) {
-		return refuse(CodeInvalid, "node %s: it offers more than %d programs, or one without a good name", c.ID, MaxPrograms)
+		return refuse(CodeInvalid, "node %s: it offers more than %d programs, or one with an invalid name", c.ID, MaxPrograms)
 	}
 	row := *old
 	row.Modified, row.Slots, row.Programs = t.rev, c.Slots, sortedUnique(c.Programs)

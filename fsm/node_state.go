@@ -35,7 +35,7 @@ func (c *DrainNode) auditSummary() (string, string) {
 
 func (c *DrainNode) apply(t *tx) *Error {
 	if c.Then != peer.StateStandby {
-		return refuse(CodeInvalid, "after a drain a node can be on standby, not %q", clip(string(c.Then), 32))
+		return refuse(CodeInvalid, "the state after a drain must be standby, not %q", clip(string(c.Then), 32))
 	}
 	set := SetNodeState{ID: c.ID, If: c.If, State: peer.StateDraining, Until: c.Until, Reason: c.Reason}
 	if err := set.apply(t); err != nil {
@@ -65,7 +65,7 @@ func (c *EndDrain) apply(t *tx) *Error {
 	}
 	d := get[*Drain](t.txn, tableDrains, string(c.ID))
 	if d == nil || d.Created != c.Drain {
-		return refuse(CodeConflict, "node %s: the drain of revision %d is not in force any more", old.Name, c.Drain)
+		return refuse(CodeConflict, "node %s: the drain of revision %d is no longer in effect", old.Name, c.Drain)
 	}
 	row := *old
 	row.Modified, row.State, row.StateUntil = t.rev, d.Then, 0
@@ -170,7 +170,7 @@ func (t *tx) checkNodeLimit(n, leaves *Node) *Error {
 		}
 	}
 	if active >= limit {
-		return refuse(CodeLimit, "node %s cannot be active: the license allows %d, and %d are: put one of them on standby first",
+		return refuse(CodeLimit, "node %s cannot be active: the license allows %d, and %d are already active; put one of them on standby first",
 			n.Name, limit, active)
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
@@ -94,6 +95,20 @@ type (
 		GrownOverlapped bool
 	}
 )
+
+// DisplayError returns the text to display for o.Error. It rewords a reason that the state machine stores in its released wording, and
+// leaves users' text and programs' output unchanged. A command must never call it.
+func (o *Occurrence) DisplayError() string {
+	if o.State != OccurrenceSkipped {
+		return o.Error
+	}
+	if rest, ok := strings.CutPrefix(o.Error, "the run that "); ok {
+		if by, ok := strings.CutSuffix(rest, " started has not begun"); ok {
+			return "an earlier run, triggered by " + by + ", is still waiting to start"
+		}
+	}
+	return o.Error
+}
 
 // CodecEncodeSelf implements codec.Selfer.
 func (o *Occurrence) CodecEncodeSelf(e *codec.Encoder) {
@@ -265,7 +280,7 @@ func (t *tx) dueNow(task *Task, due Stamp) (*Occurrence, *Error) {
 	case task.Paused:
 		return nil, refuse(CodeState, "task %s is paused", task.Name)
 	case due <= task.Cursor:
-		return nil, refuse(CodeConflict, "task %s: due times up to %s have their records already",
+		return nil, refuse(CodeConflict, "task %s: due times up to %s are already recorded",
 			task.Name, task.Cursor.Time().Format(time.RFC3339Nano))
 	case due > t.now:
 		return nil, refuse(CodeState, "task %s is not due yet", task.Name)
@@ -455,7 +470,7 @@ func (c *SkipOccurrence) apply(t *tx) *Error {
 	row := &Occurrence{Meta: t.fresh(), Task: c.Task, Due: c.Due, Created: t.now}
 	switch {
 	case old == nil && c.Due <= task.Cursor:
-		return refuse(CodeConflict, "task %s: due times up to %s have their records already",
+		return refuse(CodeConflict, "task %s: due times up to %s are already recorded",
 			c.Task, task.Cursor.Time().Format(time.RFC3339Nano))
 	case old == nil && c.Due > t.now:
 		return refuse(CodeState, "task %s is not due yet", c.Task)
@@ -584,7 +599,7 @@ func (c *CancelOccurrence) apply(t *tx) *Error {
 	case old.State.Terminal():
 		return refuse(CodeConflict, "task %s: the occurrence is over: %s", c.Task, old.State)
 	case c.GiveUp && (old.State != OccurrencePending || len(old.History) == 0):
-		return refuse(CodeConflict, "task %s: the occurrence is %s, and waits for no other attempt", c.Task, old.State)
+		return refuse(CodeConflict, "task %s: the occurrence is %s and is not waiting for a retry", c.Task, old.State)
 	case len(c.Reason) > 4*MaxNameBytes:
 		return refuse(CodeInvalid, "reason: at most %d bytes", 4*MaxNameBytes)
 	}
@@ -663,7 +678,7 @@ func (t *tx) checkPlaces(task *Task, places []Place) *Error {
 			return t.noNode(string(p.Node))
 		}
 		if slices.Contains(places[:i], p) {
-			return refuse(CodeInvalid, "task %s: node %s is named twice", task.Name, p.Node)
+			return refuse(CodeInvalid, "task %s: node %s is listed twice", task.Name, p.Node)
 		}
 	}
 	return nil

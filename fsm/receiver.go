@@ -90,7 +90,7 @@ func (c *PutReceiver) apply(t *tx) *Error {
 	case old == nil && count(t.txn, tableReceivers) >= maxReceivers:
 		return refuse(CodeLimit, "the limit of %d receivers is reached: remove one first", maxReceivers)
 	case len(c.Sealed) > 0 && get[*DataKey](t.txn, tableDataKeys, c.KeyID) == nil:
-		return refuse(CodeConflict, "data key %d was replaced meanwhile: try again", c.KeyID)
+		return refuse(CodeConflict, "data key %d has just been replaced: try again", c.KeyID)
 	}
 	row.Meta = t.changed(row.Meta)
 	t.put(tableReceivers, &row)

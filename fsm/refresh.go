@@ -144,7 +144,7 @@ func (c *PublishApps) check(t *tx) (none checkedPublication, _ *Error) {
 		}
 	}
 	if tasks > MaxTasks {
-		return none, refuse(CodeLimit, "there are %d tasks, the limit", MaxTasks)
+		return none, refuse(CodeLimit, "there are %d tasks, which is the limit", MaxTasks)
 	}
 	return p, nil
 }
@@ -155,7 +155,7 @@ func (t *tx) checkRefresh(r Refresh, changes []FileChange) *Error {
 
 	if r.IsOff() {
 		if after := t.downstream(task.Name); isOwned && len(after) > 0 {
-			return refuse(CodeState, "task %s: others wait for it: %s; change or remove them first", task.Name, clip(strings.Join(after, ", "), 256))
+			return refuse(CodeState, "task %s: other tasks depend on it: %s; change or remove them first", task.Name, clip(strings.Join(after, ", "), 256))
 		}
 		_, hasOutput := v.AppOutput(r.App).Present()
 		deletesOutput := slices.ContainsFunc(changes, func(c FileChange) bool { return c.Deleted && c.Path == r.App+"/"+OutputFile })

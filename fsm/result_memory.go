@@ -12,7 +12,7 @@ import (
 // revision, so the revision determines its slot. A successful command costs only 16 bytes and an index entry.
 //
 // chain is a running hash of all commands and their results. It represents the result memory in the state's hash. Once two nodes
-// disagree about one command, their chains stay different. From levelCodeHash, it leaves out the text of a rejection.
+// disagree about one command, their chains stay different. It leaves out the text of a rejection, which a release may reword.
 type resultMemory struct {
 	ids     []CommandID          // a ring: revision r is at (r-1) % MemorySize
 	index   map[CommandID]uint64 // the revision of each command
@@ -46,8 +46,8 @@ func (m *resultMemory) forgotten(known, current uint64) bool {
 }
 
 // remember stores the result of the command that took revision rev, and forgets
-// the one whose slot it takes. level is the feature level at which the command was applied.
-func (m *resultMemory) remember(id CommandID, rev uint64, err *Error, level uint32) {
+// the one whose slot it takes.
+func (m *resultMemory) remember(id CommandID, rev uint64, err *Error) {
 	slot := (rev - 1) % MemorySize
 	if uint64(len(m.ids)) == slot && len(m.ids) < MemorySize {
 		m.ids = append(m.ids, id)
@@ -59,26 +59,22 @@ func (m *resultMemory) remember(id CommandID, rev uint64, err *Error, level uint
 		m.ids[slot] = id
 	}
 	m.index[id] = rev
-	var o outcome
-	if err != nil {
-		o = outcome{err.Code, err.Message}
-		m.refused[rev] = o
-	}
 
-	if level >= levelCodeHash {
-		o.Message = ""
+	var code Code
+	if err != nil {
+		code = err.Code
+		m.refused[rev] = outcome{err.Code, err.Message}
 	}
-	m.chain = link(m.chain, id, rev, o)
+	m.chain = link(m.chain, id, rev, code)
 }
 
-func link(prev [32]byte, id CommandID, rev uint64, o outcome) [32]byte {
-	b := make([]byte, 0, 32+16+8+len(o.Code)+1+len(o.Message))
+func link(prev [32]byte, id CommandID, rev uint64, code Code) [32]byte {
+	b := make([]byte, 0, 32+16+8+len(code)+1)
 	b = append(b, prev[:]...)
 	b = append(b, id[:]...)
 	b = binary.BigEndian.AppendUint64(b, rev)
-	b = append(b, o.Code...)
+	b = append(b, code...)
 	b = append(b, 0)
-	b = append(b, o.Message...)
 	return sha256.Sum256(b)
 }
 
@@ -120,7 +116,7 @@ type KeyedResult struct {
 	Number  uint64 // sequence number
 	ID      CommandID
 	Code    Code
-	Message string // not hashed from levelCodeHash, so it may differ between nodes
+	Message string // not hashed, so it may differ between nodes
 }
 
 // recallKeyed returns the result of an earlier command with the same key.

@@ -54,6 +54,9 @@ func (nodes twoNodes) wantAgreement(when string, want bool) {
 	nodes[0].t.Helper()
 	a, b := nodes[0].f.View(), nodes[1].f.View()
 	chain, whole := a.ChainSum() == b.ChainSum(), a.WholeSum() == b.WholeSum()
+	if a.ChainSum() == 0 || a.WholeSum() == 0 {
+		nodes[0].t.Fatalf("%s, a checksum is unknown", when)
+	}
 	if chain != want || whole != want {
 		nodes[0].t.Fatalf("%s, the chains agree: %t, and the whole states: %t; want %t", when, chain, whole, want)
 	}
@@ -63,7 +66,6 @@ func TestNodesThatWordRejectionsDifferentlyKeepAgreeing(t *testing.T) {
 	nodes := newTwoNodes(t, levelCodeHash-1)
 	nodes.reject(&RenameCluster{Name: "Same"}, &RenameCluster{Name: "Same"})
 	nodes[0].f = restored(t, nodes[0].f)
-	nodes.wantAgreement("at level 16", true)
 
 	nodes.raise()
 	nodes.wantAgreement("after the upgrade", true)
@@ -88,11 +90,16 @@ func TestNodesThatWordRejectionsDifferentlyKeepAgreeing(t *testing.T) {
 	}
 }
 
-// A release that has reworded a rejection may have to replay entries of level 16.
-func TestTextsOfLevel16CountOnlyUntilTheLevelIsRaised(t *testing.T) {
+// A node may have to replay entries of level 16, whose texts the releases have hashed.
+func TestChecksumsAreUnknownBelowLevel17AndThenAgreeWithTheReleases(t *testing.T) {
 	nodes := newTwoNodes(t, levelCodeHash-1)
+	nodes[1].f.mem.chain[0]++ // as in a release
 	nodes.rejectInOtherWords()
-	nodes.wantAgreement("at level 16", false)
+
+	f := nodes[0].f
+	if v := f.View(); v.ChainSum() != 0 || v.WholeSum() != 0 || f.ChainSum(v.Revision()) != 0 {
+		t.Errorf("at level 16, the checksums are %x, %x and %x, want 0", v.ChainSum(), v.WholeSum(), f.ChainSum(v.Revision()))
+	}
 
 	nodes.raise()
 	nodes.wantAgreement("after the upgrade", true)

@@ -78,7 +78,7 @@ func (c *PutRule) apply(t *tx) *Error {
 	if old != nil {
 		m = old.Meta
 	} else if count(t.txn, tableRules) >= MaxRules {
-		return refuse(CodeLimit, "there are %d rules, the limit: remove some", MaxRules)
+		return refuse(CodeLimit, "there are %d rules, which is the limit: remove some", MaxRules)
 	}
 	if err := match(c.If, m, "rule "+c.Rule.Name); err != nil {
 		return err
@@ -95,13 +95,13 @@ func checkRule(r *Rule) *Error {
 	}
 	switch {
 	case r.Resource == "" || len(r.Resource) > maxRuleResource:
-		return refuse(CodeInvalid, "rule %s: name the documents in 1 to %d bytes, such as App_*", r.Name, maxRuleResource)
+		return refuse(CodeInvalid, "rule %s: specify a document pattern of 1 to %d bytes, such as App_*", r.Name, maxRuleResource)
 	case unicode15.TrimSpace(r.Condition) == "" || len(r.Condition) > maxRuleCondition:
 		return refuse(CodeInvalid, "rule %s: give a condition of 1 to %d bytes", r.Name, maxRuleCondition)
 	case !utf8.ValidString(r.Resource) || !utf8.ValidString(r.Condition):
 		return refuse(CodeInvalid, "rule %s: the resource or the condition is not UTF-8", r.Name)
 	case len(r.Comment) > 4*MaxNameBytes || !utf8.ValidString(r.Comment):
-		return refuse(CodeInvalid, "rule %s: a comment is UTF-8 of at most %d bytes", r.Name, 4*MaxNameBytes)
+		return refuse(CodeInvalid, "rule %s: a comment must be UTF-8 text of at most %d bytes", r.Name, 4*MaxNameBytes)
 	case r.Priority < 0 || r.Priority > maxRulePriority:
 		return refuse(CodeInvalid, "rule %s: priority %d: use 0 to %d", r.Name, r.Priority, maxRulePriority)
 	case r.Action != RuleOpen && r.Action != RuleRun:

@@ -336,7 +336,7 @@ func (c *TakeSeat) Sender() string { return string(c.Node) }
 func (c *TakeSeat) apply(t *tx) *Error {
 	if len(c.User) > maxUserBytes || len(c.Document) > maxUserBytes ||
 		len(c.Machine) > MaxNameBytes || strings.Contains(c.User+c.Document+c.Machine, "\x00") {
-		return refuse(CodeInvalid, "a user or document is known by at most %d bytes, none of them zero", maxUserBytes)
+		return refuse(CodeInvalid, "a user or document name must have at most %d bytes, none of them zero", maxUserBytes)
 	}
 	if get[*Node](t.txn, tableNodes, string(c.Node)) == nil {
 		return t.noNode(string(c.Node))

@@ -21,8 +21,8 @@ type SeatRequest struct {
 
 // SeatRefusal explains to a user why their session gets no seat.
 type SeatRefusal struct {
-	Text string // pass it through Reword for display
-	Free Stamp  // the next known time at which a seat becomes free; 0 if unknown
+	Text string
+	Free Stamp // the next known time at which a seat becomes free; 0 if unknown
 
 	Cause SeatCause // lets doors explain it in the user's language; it is neither stored nor hashed
 }
@@ -184,7 +184,7 @@ func (s *seatAllocator) invalid() *SeatRefusal {
 	}
 	switch s.license.Standing(s.now) {
 	case LicenseExpired:
-		return &SeatRefusal{Text: "The license of this cluster has ended."}
+		return &SeatRefusal{Text: "The license of this cluster has expired."}
 	case LicenseEarly:
 		begins := s.license.Begins(s.now)
 		return &SeatRefusal{
@@ -305,7 +305,7 @@ func (s *seatAllocator) allTaken(q SeatRequest) *SeatRefusal {
 	case forMembers:
 		return &SeatRefusal{
 			Cause: SeatsForMembers,
-			Text:  "The seats of the license that are free are for members of certain groups. If you have joined one just now, sign out and in again.",
+			Text:  "The remaining license seats are reserved for members of certain groups. If you have joined one just now, sign out and in again.",
 		}
 	case s.owned.Named+s.owned.Document > 0:
 		return &SeatRefusal{
@@ -315,16 +315,16 @@ func (s *seatAllocator) allTaken(q SeatRequest) *SeatRefusal {
 		return &SeatRefusal{Cause: SeatsUnlicensed, Text: "The license of this cluster has no seats now."}
 	}
 	r := &SeatRefusal{
-		Text: "All seats of the license that you could have are taken: " + strings.Join(taken, ", ") + ".", Free: s.nextFree(q),
+		Text: "All license seats available to you are in use: " + strings.Join(taken, ", ") + ".", Free: s.nextFree(q),
 		Cause: SeatsTaken,
 	}
 	switch {
 	case r.Free != 0 && s.owned.Session > 0:
-		r.Text += " One is free when somebody leaves, or " + relativeTime(r.Free, s.now) + "."
+		r.Text += " A seat becomes free up to 15 minutes after another user leaves, or " + relativeTime(r.Free, s.now) + "."
 	case r.Free != 0:
 		r.Text += " One may be free " + relativeTime(r.Free, s.now) + "."
 	case s.owned.Session > 0:
-		r.Text += " One is free when somebody leaves."
+		r.Text += " A seat becomes free up to 15 minutes after another user leaves."
 	}
 	return r
 }
@@ -499,7 +499,7 @@ func (c *LeaseSeats) apply(t *tx) *Error {
 	}
 	more, moreUsage := c.Session-row.Session, c.Usage-row.Usage
 	if more > 0 && s.owned.room(SeatSession, &s.count) < more || moreUsage > 0 && s.owned.room(SeatUsage, &s.count) < moreUsage {
-		return refuse(CodeSeat, "so many seats are not free")
+		return refuse(CodeSeat, "not enough seats are free")
 	}
 	row.Meta, row.Node, row.Session, row.Usage, row.Until = t.changed(row.Meta), c.Node, c.Session, c.Usage, t.now.Add(c.For)
 	t.putLease(row, more, moreUsage)

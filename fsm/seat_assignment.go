@@ -35,7 +35,7 @@ func (c *AssignSeat) apply(t *tx) *Error {
 	case s.license == nil:
 		return refuse(CodeState, "no license was applied: there are no seats to give")
 	case old != nil && old.Released == 0 && old.Group() == "": // a seat obtained through a group is converted to a direct assignment below
-		return refuse(CodeExists, "%s has the seat already", c.User)
+		return refuse(CodeExists, "user %s has the seat already", c.User)
 	case old == nil && s.owned.room(c.Kind, &s.count) <= 0:
 		return refuse(CodeSeat, "no %s seat is free: the license has %d, and %d are taken", c.Kind, s.owned.Of(c.Kind), s.count.Of(c.Kind))
 	}
@@ -54,9 +54,9 @@ func (c *AssignSeat) apply(t *tx) *Error {
 func checkAssignment(k SeatKind, user, document string) *Error {
 	switch {
 	case k != SeatNamed && k != SeatDocument:
-		return refuse(CodeInvalid, "%q seats belong to nobody: use %s or %s", clip(string(k), 32), SeatNamed, SeatDocument)
+		return refuse(CodeInvalid, "%q seats cannot be assigned to a user: use %s or %s", clip(string(k), 32), SeatNamed, SeatDocument)
 	case user == "" || len(user) > maxUserBytes || strings.ContainsFunc(user, func(r rune) bool { return r < ' ' || r == 0x7f }):
-		return refuse(CodeInvalid, "a user has 1 to %d printable bytes", maxUserBytes)
+		return refuse(CodeInvalid, "a user name must have 1 to %d printable bytes", maxUserBytes)
 	case (k == SeatDocument) != (document != "") || len(document) > maxUserBytes || strings.Contains(document, "\x00"):
 		return refuse(CodeInvalid, "a document seat is for one document, named by at most %d bytes; a named seat is for all of them",
 			maxUserBytes)
@@ -82,7 +82,7 @@ func (c *ReleaseSeat) apply(t *tx) *Error {
 	}
 	a := t.expireSeats().assignment(c.Kind, c.User, c.Document)
 	if a == nil {
-		return refuse(CodeNotFound, "%s has no such seat", clip(c.User, 64))
+		return refuse(CodeNotFound, "user %s has no such seat", clip(c.User, 64))
 	}
 	if err := match(c.If, a.Meta, "the seat of "+clip(c.User, 64)); err != nil {
 		return err
@@ -227,17 +227,17 @@ func (c *PutSeatGroup) auditSummary() (string, string) {
 
 func (c *PutSeatGroup) apply(t *tx) *Error {
 	if c.Group == "" || !isLine(c.Group, maxGroupBytes) {
-		return refuse(CodeInvalid, "the name of a group is one line of 1 to %d bytes", maxGroupBytes)
+		return refuse(CodeInvalid, "the name of a group must be one line of 1 to %d bytes", maxGroupBytes)
 	}
 	old := get[*SeatGroup](t.txn, tableSeatGroups, c.Group)
 	switch {
 	case c.Seats && old != nil: // The group already gets seats, so nothing changes.
 	case c.Seats && count(t.txn, tableSeatGroups) >= MaxSeatGroups:
-		return refuse(CodeLimit, "members of %d groups get seats, the limit", MaxSeatGroups)
+		return refuse(CodeLimit, "members of %d groups get seats, which is the limit", MaxSeatGroups)
 	case c.Seats:
 		t.put(tableSeatGroups, &SeatGroup{Meta: t.fresh(), Group: c.Group, By: t.actor.String(), At: t.now})
 	case old == nil:
-		return refuse(CodeNotFound, "no seats come by the group %q", clip(c.Group, 64))
+		return refuse(CodeNotFound, "no seats are assigned through the group %q", clip(c.Group, 64))
 	default:
 		t.del(tableSeatGroups, old)
 		t.expireSeats()
@@ -317,7 +317,7 @@ func (c *MergeSeats) apply(t *tx) *Error {
 	}
 	for _, p := range slices.Concat(c.Users, c.Documents) {
 		if p.Key == "" || p.Value == "" || len(p.Value) > maxUserBytes || strings.Contains(p.Value, "\x00") {
-			return refuse(CodeInvalid, "%q cannot become %q: a user or document is known by 1 to %d bytes, none of them zero",
+			return refuse(CodeInvalid, "%q cannot become %q: a user or document name must have 1 to %d bytes, none of them zero",
 				clip(p.Key, 64), clip(p.Value, 64), maxUserBytes)
 		}
 	}

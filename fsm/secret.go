@@ -187,10 +187,10 @@ func (c *SealSetting) apply(t *tx) *Error {
 		return t.settings().unknown(c.Key)
 	}
 	if spec.Type != TypeSecret || len(c.Sealed) == 0 || len(c.Sealed) > MaxSecretBytes+64 {
-		return refuse(CodeInvalid, "setting %s takes no sealed value, or it is too long", c.Key)
+		return refuse(CodeInvalid, "setting %s is not a secret, or the value is too long", c.Key)
 	}
 	if get[*DataKey](t.txn, tableDataKeys, c.KeyID) == nil {
-		return refuse(CodeConflict, "data key %d was replaced meanwhile: try again", c.KeyID)
+		return refuse(CodeConflict, "data key %d has just been replaced: try again", c.KeyID)
 	}
 	old := get[*Setting](t.txn, tableSettings, c.Key)
 	if err := match(c.If, metaOf(old), "setting "+c.Key); err != nil {
@@ -238,17 +238,17 @@ func (c *SealTaskSecret) apply(t *tx) *Error {
 		return err
 	}
 	if len(c.Sealed) == 0 || len(c.Sealed) > MaxSecretBytes+64 {
-		return refuse(CodeInvalid, "secret %s: it has 1 to %d bytes", c.Name, MaxSecretBytes)
+		return refuse(CodeInvalid, "secret %s: the value must have 1 to %d bytes", c.Name, MaxSecretBytes)
 	}
 	if get[*DataKey](t.txn, tableDataKeys, c.KeyID) == nil {
-		return refuse(CodeConflict, "data key %d was replaced meanwhile: try again", c.KeyID)
+		return refuse(CodeConflict, "data key %d has just been replaced: try again", c.KeyID)
 	}
 	old := get[*Secret](t.txn, tableSecrets, TaskSecret(c.Name))
 	var m Meta
 	if old != nil {
 		m = old.Meta
 	} else if len(collect(scan[*Secret](t.txn, tableSecrets, indexID+"_prefix", []byte(taskSecrets)))) >= MaxTaskSecrets {
-		return refuse(CodeLimit, "there are %d secrets of tasks, the limit: remove some", MaxTaskSecrets)
+		return refuse(CodeLimit, "there are %d secrets of tasks, which is the limit: remove some", MaxTaskSecrets)
 	}
 	if err := match(c.If, m, "secret "+c.Name); err != nil {
 		return err

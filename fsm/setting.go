@@ -71,7 +71,7 @@ func Canonical(key, value string) (string, error) {
 	return s, nil
 }
 
-// Range describes the values that the setting accepts. The text is part of rejections, which are hashed below levelCodeHash.
+// Range describes the values that the setting accepts.
 func (s Spec) Range() string {
 	switch s.Type {
 	case TypeBool:
@@ -285,7 +285,7 @@ func (l settingList) canonical(level uint32, key, value string) (string, *Error)
 		return "", refuse(CodeInvalid, "setting %s: the value is far too long", key)
 	}
 	if spec.Type == TypeSecret {
-		return "", refuse(CodeInvalid, "setting %s is a secret: set it alone, with usher setting set %s --file FILE", key, key)
+		return "", refuse(CodeInvalid, "setting %s is a secret; set it separately, with usher setting set %s --file FILE", key, key)
 	}
 	out, err := spec.canonicalAt(level, value)
 	if err != nil {
@@ -317,11 +317,10 @@ func levelOf(key, value string) uint32 {
 }
 
 func (l settingList) unknown(key string) *Error {
-	msg := "there is no setting " + unicode15.Quote(clip(key, 64))
 	if near := l.nearest(key); near != "" {
-		msg += fmt.Sprintf(": did you mean %s?", near)
+		return refuse(CodeNotFound, "there is no setting %q: did you mean %s?", clip(key, 64), near)
 	}
-	return refuse(CodeNotFound, "%s", msg)
+	return refuse(CodeNotFound, "there is no setting %q", clip(key, 64))
 }
 
 // nearest returns the known key that is most similar to a mistyped one, or "".
@@ -471,7 +470,7 @@ func (c *ImportSettings) apply(t *tx) *Error {
 			return err
 		}
 		if _, twice := canon[p.Key]; twice {
-			return refuse(CodeInvalid, "setting %q is named twice", p.Key)
+			return refuse(CodeInvalid, "setting %q is listed twice", p.Key)
 		}
 		canon[p.Key] = v
 	}

@@ -140,7 +140,7 @@ func (t *tx) makeRoomForSignOut() *Error {
 	if forgetOld(t, tableSignOuts, MaxSignOuts, func(s *SignOuts) bool { return s.At.Add(LongestSignIn) <= t.now }) {
 		return nil
 	}
-	return refuse(CodeLimit, "%d users have signed out within a week, the limit", MaxSignOuts)
+	return refuse(CodeLimit, "%d users have signed out within a week, which is the limit", MaxSignOuts)
 }
 
 // forgetOld deletes a table's old rows if the table is full. It reports whether there is room for another row.
@@ -198,21 +198,21 @@ func (c *PutProvider) apply(t *tx) *Error {
 		return err
 	}
 	if max(len(c.Sealed), len(c.Keytab)) > MaxSecretBytes+64 {
-		return refuse(CodeInvalid, "provider %s: its secret, and its keytab, have at most %d bytes", row.Name, MaxSecretBytes)
+		return refuse(CodeInvalid, "provider %s: its secret and its keytab are each limited to %d bytes", row.Name, MaxSecretBytes)
 	}
 	if len(c.Keytab) > 0 && row.Kind != ProviderLDAP {
-		return refuse(CodeInvalid, "provider %s: only a directory has a keytab", row.Name)
+		return refuse(CodeInvalid, "provider %s: only an LDAP provider can have a keytab", row.Name)
 	}
 	if len(c.Sealed) > 0 && get[*DataKey](t.txn, tableDataKeys, c.KeyID) == nil ||
 		len(c.Keytab) > 0 && get[*DataKey](t.txn, tableDataKeys, c.KeytabKeyID) == nil {
-		return refuse(CodeConflict, "a data key was replaced meanwhile: try again")
+		return refuse(CodeConflict, "a data key has just been replaced: try again")
 	}
 	old := get[*Provider](t.txn, tableProviders, row.Name)
 	var m Meta
 	if old != nil {
 		m = old.Meta
 	} else if count(t.txn, tableProviders) >= MaxProviders {
-		return refuse(CodeLimit, "there are %d providers, the limit", MaxProviders)
+		return refuse(CodeLimit, "there are %d providers, which is the limit", MaxProviders)
 	}
 	if err := match(c.If, m, "provider "+row.Name); err != nil {
 		return err
@@ -267,7 +267,7 @@ func (p *Provider) check() *Error {
 	}
 	d := &p.Directory
 	if p.Kind != ProviderSAML && p.Metadata != (Metadata{}) {
-		return refuse(CodeInvalid, "provider %s: only one of kind saml has metadata", p.Name)
+		return refuse(CodeInvalid, "provider %s: only a SAML provider can have metadata", p.Name)
 	}
 	switch {
 	case p.Kind == ProviderSAML:
@@ -278,38 +278,38 @@ func (p *Provider) check() *Error {
 		switch {
 		case len(d.URLs) == 0 || len(d.URLs) > maxLDAPServers ||
 			slices.ContainsFunc(d.URLs, func(s string) bool { return !line(s, maxIssuerBytes) }):
-			return refuse(CodeInvalid, "provider %s: a directory has 1 to %d addresses of at most %d bytes",
+			return refuse(CodeInvalid, "provider %s: an LDAP provider needs 1 to %d addresses of at most %d bytes",
 				p.Name, maxLDAPServers, maxIssuerBytes)
 		case slices.ContainsFunc([]string{d.BindName, d.Base, d.Filter, p.NameClaim},
 			func(s string) bool { return s != "" && !line(s, maxIssuerBytes) }) || len(d.CA) > maxCABytes:
 			return refuse(CodeInvalid, "provider %s: names, base and filter have at most %d bytes, and its CA %d",
 				p.Name, maxIssuerBytes, maxCABytes)
 		case p.Issuer+p.ClientID+p.GroupsClaim != "" || len(p.Scopes) > 0:
-			return refuse(CodeInvalid, "provider %s: a directory has no issuer, client, scopes or claim of groups", p.Name)
+			return refuse(CodeInvalid, "provider %s: an LDAP provider cannot have an issuer, client ID, scopes or groups claim", p.Name)
 		}
 	case p.Kind == ProviderLocal:
 		if p.Issuer+p.ClientID+p.NameClaim+p.GroupsClaim+d.BindName+d.Base+d.Filter+d.CA != "" || len(p.Scopes)+len(d.URLs) > 0 {
-			return refuse(CodeInvalid, "provider %s: the cluster's own users need no address, client or claims", p.Name)
+			return refuse(CodeInvalid, "provider %s: a local provider cannot have an address, client ID or claims", p.Name)
 		}
 	case p.Kind != ProviderOIDC:
 		return refuse(CodeInvalid, "provider %s: there is no kind %q of providers", p.Name, clip(p.Kind, 64))
 	case len(d.URLs) > 0 || d.BindName+d.Base+d.Filter+d.CA != "":
-		return refuse(CodeInvalid, "provider %s: only one of kind ldap has addresses of a directory", p.Name)
+		return refuse(CodeInvalid, "provider %s: only an LDAP provider can have directory options", p.Name)
 	case !line(p.Issuer, maxIssuerBytes):
-		return refuse(CodeInvalid, "provider %s: its issuer is an address of at most %d bytes", p.Name, maxIssuerBytes)
+		return refuse(CodeInvalid, "provider %s: the issuer must be a URL of at most %d bytes", p.Name, maxIssuerBytes)
 	case !line(p.ClientID, maxIssuerBytes):
-		return refuse(CodeInvalid, "provider %s: name the client ID by which it knows this cluster, in at most %d bytes",
+		return refuse(CodeInvalid, "provider %s: specify this cluster's client ID, in at most %d bytes",
 			p.Name, maxIssuerBytes)
 	case !line(p.NameClaim, MaxNameBytes), p.GroupsClaim != "" && !line(p.GroupsClaim, MaxNameBytes):
-		return refuse(CodeInvalid, "provider %s: name the claims of users and groups in at most %d bytes", p.Name, MaxNameBytes)
+		return refuse(CodeInvalid, "provider %s: specify the user name claim and the groups claim in at most %d bytes", p.Name, MaxNameBytes)
 	}
 	switch {
 	case len(p.Allow) == 0 || len(p.Allow) > maxAllowed ||
 		slices.ContainsFunc(p.Allow, func(s string) bool { return !line(s, MaxNameBytes) }):
-		return refuse(CodeInvalid, "provider %s: say who may come in, by 1 to %d entries", p.Name, maxAllowed)
+		return refuse(CodeInvalid, "provider %s: specify who may sign in, with 1 to %d entries", p.Name, maxAllowed)
 	case len(p.Scopes) > maxScopes ||
 		slices.ContainsFunc(p.Scopes, func(s string) bool { return !line(s, MaxNameBytes) || strings.Contains(s, " ") }):
-		return refuse(CodeInvalid, "provider %s: it has at most %d scopes, without spaces", p.Name, maxScopes)
+		return refuse(CodeInvalid, "provider %s: it can have at most %d scopes, without spaces", p.Name, maxScopes)
 	}
 	p.Scopes, p.Allow = sortedUnique(p.Scopes), sortedUnique(p.Allow)
 	return nil
@@ -320,13 +320,13 @@ func (p *Provider) checkSAML(line func(s string, most int) bool) *Error {
 	switch {
 	case (m.URL == "") == (m.Text == "") || m.URL != "" && !line(m.URL, maxIssuerBytes) ||
 		len(m.Text) > maxMetadata || !utf8.ValidString(m.Text):
-		return refuse(CodeInvalid, "provider %s: it has an address of metadata, or metadata of at most %d bytes", p.Name, maxMetadata)
+		return refuse(CodeInvalid, "provider %s: specify either a metadata URL or metadata of at most %d bytes", p.Name, maxMetadata)
 	case slices.ContainsFunc([]string{p.Issuer, p.ClientID, p.NameClaim, p.GroupsClaim}, func(s string) bool {
 		return s != "" && !line(s, maxIssuerBytes)
 	}):
 		return refuse(CodeInvalid, "provider %s: names and attributes have at most %d bytes", p.Name, maxIssuerBytes)
 	case len(p.Scopes)+len(d.URLs) > 0 || d.BindName+d.Base+d.Filter+d.CA != "":
-		return refuse(CodeInvalid, "provider %s: one by SAML has no scopes, and no addresses of a directory", p.Name)
+		return refuse(CodeInvalid, "provider %s: a SAML provider cannot have scopes or directory options", p.Name)
 	}
 	return nil
 }
@@ -360,7 +360,7 @@ func (c *RemoveProvider) apply(t *tx) *Error {
 		return err
 	}
 	if SignInProvider.In(viewOf(t.txn)) == c.Name {
-		return refuse(CodeState, "provider %s signs users in: unset %s first", c.Name, signInProvider)
+		return refuse(CodeState, "provider %s is in use; unset %s first", c.Name, signInProvider)
 	}
 	t.del(tableProviders, old)
 	t.dropSecret(ProviderSecret(c.Name))
@@ -391,7 +391,7 @@ func (c *EndPass) Sender() string { return string(c.Node) }
 
 func (c *EndPass) apply(t *tx) *Error {
 	if c.Pass == 0 {
-		return refuse(CodeInvalid, "a sign-out names the sign-in that ends")
+		return refuse(CodeInvalid, "the sign-out does not specify which sign-in to end")
 	}
 	return t.signOut(c.User, c.Pass)
 }
@@ -410,13 +410,13 @@ func (c *LogOut) Sender() string { return string(c.Node) }
 
 func (c *LogOut) apply(t *tx) *Error {
 	if c.Of == 0 {
-		return refuse(CodeInvalid, "a logout names whom the provider has signed out")
+		return refuse(CodeInvalid, "the logout does not specify a user or session")
 	}
 	var m Meta
 	if old := get[*Logout](t.txn, tableLogouts, string(bigEndian(c.Of))); old != nil {
 		m = old.Meta
 	} else if !forgetOld(t, tableLogouts, MaxSignOuts, func(l *Logout) bool { return l.At.Add(LongestSignIn) <= t.now }) {
-		return refuse(CodeLimit, "the provider has signed out %d users within a week, the limit", MaxSignOuts)
+		return refuse(CodeLimit, "the provider has signed out %d users within a week, which is the limit", MaxSignOuts)
 	}
 	t.put(tableLogouts, &Logout{Meta: t.changed(m), Of: c.Of, At: t.now})
 	return nil

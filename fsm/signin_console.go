@@ -52,7 +52,7 @@ func (c *EndConsoleSignIn) apply(t *tx) *Error {
 	if old := get[*ConsoleSignOuts](t.txn, tableConsoleSignOuts, c.Actor); old != nil {
 		row = *old
 	} else if !forgetOld(t, tableConsoleSignOuts, MaxTokens, isOld) {
-		return refuse(CodeLimit, "%d tokens have signed out of the console within a week, the limit", MaxTokens)
+		return refuse(CodeLimit, "%d tokens have signed out of the console within a week, which is the limit", MaxTokens)
 	}
 
 	began := slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(row.Began), c.Began))))

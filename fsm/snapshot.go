@@ -535,6 +535,6 @@ func (m *resultMemory) skip(rev uint64, action string) *resultMemory {
 	next := newResultMemory()
 	next.ids = make([]CommandID, MemorySize)
 	sum := sha256.Sum256(append(m.chain[:], action...))
-	next.chain = link(sum, CommandID{}, rev, outcome{})
+	next.chain = link(sum, CommandID{}, rev, "")
 	return next
 }

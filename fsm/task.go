@@ -175,7 +175,7 @@ func checkTask(k *Task) *Error {
 	case k.Cron != "" && k.Every != 0, k.Cron == "" && k.Every == 0 && len(k.Triggers) == 0:
 		return refuse(CodeInvalid, "task %s: give either a cron expression or an interval, or triggers", k.Name)
 	case k.Every != 0 && k.Every < time.Second:
-		return refuse(CodeInvalid, "task %s: an interval is at least 1s", k.Name)
+		return refuse(CodeInvalid, "task %s: the interval must be at least 1s", k.Name)
 	case len(k.Cron) > 2*MaxNameBytes || len(k.Zone) > MaxNameBytes:
 		return refuse(CodeInvalid, "task %s: the cron expression or time zone is too long", k.Name)
 	case k.Attempts < 1 || k.Attempts > 100:
@@ -207,7 +207,7 @@ func checkTask(k *Task) *Error {
 	}
 	for _, s := range append([]string{k.Engine, k.Tag}, k.Labels...) {
 		if s != "" && !peer.ValidName(s) {
-			return refuse(CodeInvalid, "task %s: %q is no name of an engine, a tag or a label: use a-z, 0-9, - and .", k.Name, clip(s, 64))
+			return refuse(CodeInvalid, "task %s: %q is not a valid name for an engine, a tag or a label: use a-z, 0-9, - and .", k.Name, clip(s, 64))
 		}
 	}
 	return nil
@@ -221,11 +221,12 @@ func checkWork(k *Task) *Error {
 	case k.Action == ActionReload && (k.Document == "" || len(k.Document) > 2*MaxNameBytes):
 		return refuse(CodeInvalid, "task %s: name a document of at most %d bytes", k.Name, 2*MaxNameBytes)
 	case k.Action != ActionReload && k.Document+k.Engine != "":
-		return refuse(CodeInvalid, "task %s: it reloads no document, and needs no engine", k.Name)
+		return refuse(CodeInvalid, "task %s: only a reload task can have a document or an engine", k.Name)
 	case (k.Action == ActionHTTP) != (k.Call.URL != ""):
-		return refuse(CodeInvalid, "task %s: an address is for calls, and they need one", k.Name)
+		return refuse(CodeInvalid, "task %s: a URL is required for an HTTP task, and not allowed for other tasks", k.Name)
 	case (k.Action == ActionExec) != (k.Program != "") || k.Program != "" && !peer.ValidName(k.Program):
-		return refuse(CodeInvalid, "task %s: a program is named as in the configuration of the nodes that offer it", k.Name)
+		return refuse(CodeInvalid, "task %s: a program's name consists of up to 63 of a-z, 0-9, '-' and '.', and begins and ends with a "+
+			"letter or digit; use the name under programs: in the nodes' usher.yaml", k.Name)
 	}
 	if n := k.Call.size(); n > maxCallBytes {
 		return refuse(CodeInvalid, "task %s: the call has %d bytes, at most %d are possible", k.Name, n, maxCallBytes)
@@ -275,7 +276,7 @@ const maxLabels = 32
 // checkLists validates the task's triggers and windows, and the number of its labels.
 func checkLists(k *Task) *Error {
 	if len(k.Triggers) > maxTriggers || len(k.NotWhile) > maxWindows || len(k.Labels) > maxLabels {
-		return refuse(CodeInvalid, "task %s: it has at most %d triggers, %d windows and %d labels",
+		return refuse(CodeInvalid, "task %s: it can have at most %d triggers, %d windows and %d labels",
 			k.Name, maxTriggers, maxWindows, maxLabels)
 	}
 	continuous := 0
@@ -288,7 +289,7 @@ func checkLists(k *Task) *Error {
 		}
 	}
 	if continuous > 1 {
-		return refuse(CodeInvalid, "task %s: it can be continuous only once", k.Name)
+		return refuse(CodeInvalid, "task %s: it can have only one continuous trigger", k.Name)
 	}
 	for _, w := range k.NotWhile {
 		if err := w.check(); err != nil {
@@ -359,7 +360,7 @@ func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
 	if old != nil {
 		m = old.Meta
 	} else if !t.deferred && count(t.txn, tableTasks) >= MaxTasks {
-		return refuse(CodeLimit, "there are %d tasks, the limit", MaxTasks)
+		return refuse(CodeLimit, "there are %d tasks, which is the limit", MaxTasks)
 	}
 	if err := match(only, m, "task "+is.Name); err != nil {
 		return err
@@ -369,7 +370,7 @@ func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
 	}
 	for _, name := range is.Call.Secrets() {
 		if get[*Secret](t.txn, tableSecrets, TaskSecret(name)) == nil {
-			return refuse(CodeInvalid, "task %s sends secret %s, which there is not: usher secret set %s", is.Name, name, name)
+			return refuse(CodeInvalid, "task %s sends secret %s, which does not exist: usher secret set %s", is.Name, name, name)
 		}
 	}
 	t.storeTask(is, writes)
@@ -463,7 +464,7 @@ func (c *RemoveTask) apply(t *tx) *Error {
 		return err
 	}
 	if after := t.downstream(c.Name); len(after) > 0 {
-		return refuse(CodeState, "task %s: others wait for it: %s; change or remove them first",
+		return refuse(CodeState, "task %s: other tasks depend on it: %s; change or remove them first",
 			c.Name, clip(strings.Join(after, ", "), 256))
 	}
 	t.deleteTask(old)
@@ -577,7 +578,7 @@ func (c *RequestRun) request(t *tx, only Place) *Error {
 		}
 	}
 	if waiting >= maxRequested {
-		return refuse(CodeLimit, "task %s has %d requested runs waiting, the limit", c.Task, waiting)
+		return refuse(CodeLimit, "task %s has %d requested runs waiting, which is the limit", c.Task, waiting)
 	}
 	o := t.newUnscheduled(c.Task, t.now)
 	o.Only = only
@@ -592,10 +593,10 @@ func (c *RequestRun) check(t *tx, task *Task) *Error {
 	size := 0
 	for i, v := range c.Values {
 		if !valueName.MatchString(v.Key) || slices.ContainsFunc(c.Values[:i], func(o Pair) bool { return o.Key == v.Key }) {
-			return refuse(CodeInvalid, "value %q: name each once, with a-z, 0-9 and _, beginning with a letter", clip(v.Key, 64))
+			return refuse(CodeInvalid, "value %q: each name must be unique and consist of a-z, 0-9 and _, beginning with a letter", clip(v.Key, 64))
 		}
 		if !utf8.ValidString(v.Value) || strings.ContainsRune(v.Value, 0) {
-			return refuse(CodeInvalid, "value %s is no text: it is not UTF-8, or has a zero byte", v.Key)
+			return refuse(CodeInvalid, "value %s must be UTF-8 text without zero bytes", v.Key)
 		}
 		size += len(v.Key) + len(v.Value)
 	}
@@ -606,7 +607,7 @@ func (c *RequestRun) check(t *tx, task *Task) *Error {
 		return nil
 	}
 	if !slices.ContainsFunc(task.Triggers, func(g Trigger) bool { return g.Kind == TriggerExternal && task.isActive(&g, t.now) }) {
-		return refuse(CodeState, "task %s has no external trigger that is in force", task.Name)
+		return refuse(CodeState, "task %s has no active external trigger", task.Name)
 	}
 	if paused := SchedulerPause.In(viewOf(t.txn)); task.Paused || paused != "" {
 		return refuse(CodeState, "task %s is paused: %s", task.Name, clip(task.Reason+paused, 256))
@@ -634,9 +635,9 @@ func (c *RequestRunAt) apply(t *tx) *Error {
 	case get[*Node](t.txn, tableNodes, string(c.Only.Node)) == nil:
 		return t.noNode(string(c.Only.Node))
 	case task.Spread != SpreadOne:
-		return refuse(CodeState, "task %s runs on all places: leave out the node", task.Name)
+		return refuse(CodeState, "task %s runs on all eligible nodes or engines: leave out the node", task.Name)
 	case (c.Only.Engine == "") == (task.Action == ActionReload):
-		return refuse(CodeInvalid, "task %s: an engine belongs to reloads, and to them alone", task.Name)
+		return refuse(CodeInvalid, "task %s: an engine is required for a reload, and not allowed for other tasks", task.Name)
 	}
 	if err := t.checkNotAwaited(task, c.Only.Node); err != nil {
 		return err

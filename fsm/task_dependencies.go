@@ -254,10 +254,10 @@ func (t *tx) updateContinuous(old, row *Task) {
 func (t *tx) checkUpstream(row *Task) *Error {
 	for _, name := range row.Upstream() {
 		if name == row.Name {
-			return refuse(CodeInvalid, "task %s waits for itself: continuous makes it run again and again", row.Name)
+			return refuse(CodeInvalid, "task %s cannot depend on itself; use the continuous trigger to run it repeatedly", row.Name)
 		}
 		if get[*Task](t.txn, tableTasks, name) == nil {
-			return refuse(CodeInvalid, "task %s waits for task %q, which there is not: make that first", row.Name, clip(name, 64))
+			return refuse(CodeInvalid, "task %s waits for task %q, which does not exist; create it first", row.Name, clip(name, 64))
 		}
 	}
 

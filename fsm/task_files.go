@@ -189,14 +189,14 @@ func checkWrites(k *Task, writes []string) *Error {
 		return refuse(CodeInvalid, "task %s: it can write at most %d patterns of files", k.Name, maxWrites)
 	}
 	if len(writes) > 0 && k.Spread != SpreadOne {
-		return refuse(CodeInvalid, "task %s runs on all places, and cannot write files: each place would have its own", k.Name)
+		return refuse(CodeInvalid, "task %s runs on all eligible nodes or engines, and cannot write files: each run would write a different version", k.Name)
 	}
 	libraries := map[string]bool{}
 	for _, w := range writes {
 		library, pattern, _ := strings.Cut(w, "/")
 		if !peer.ValidName(library) || pattern == "" || pattern[0] == '/' || len(w) > MaxPathBytes ||
 			!utf8.ValidString(w) || strings.ContainsFunc(w, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-			return refuse(CodeInvalid, "task %s: %q names no files: write LIBRARY/PATH, in which * and ? stand for any characters",
+			return refuse(CodeInvalid, "task %s: %q is not a valid file pattern; use LIBRARY/PATH, in which * and ? stand for any characters",
 				k.Name, clip(w, 128))
 		}
 		libraries[library] = true
@@ -240,7 +240,7 @@ func (c *PutWritingTask) apply(t *tx) *Error {
 		library, pattern, _ := strings.Cut(w, "/")
 		l := get[*Library](t.txn, tableLibraries, library)
 		if l == nil {
-			return refuse(CodeInvalid, "task %s writes %s, and there is no library %q: make that first", c.Task.Name, clip(w, 128), library)
+			return refuse(CodeInvalid, "task %s writes %s, and there is no library %q; create it first", c.Task.Name, clip(w, 128), library)
 		}
 		publishes := c.Task.Action != ActionHTTP
 		if publishes && levelIn(t.txn) >= levelOneWriterTasks && viewOf(t.txn).DocumentOf(l.ID(), pattern) != "" {
@@ -303,7 +303,7 @@ func (c *PublishRun) apply(t *tx) *Error {
 	}
 	task := get[*Task](t.txn, tableTasks, c.Task) // nil if the task was removed during the run
 	if task != nil && task.Spread != SpreadOne {
-		return refuse(CodeState, "task %s runs on all places, and cannot write files", c.Task)
+		return refuse(CodeState, "task %s runs on all eligible nodes or engines, and cannot write files", c.Task)
 	}
 	if len(c.Files) == 0 || len(c.Files) > maxRunLibraries {
 		return refuse(CodeInvalid, "task %s: a run publishes in 1 to %d libraries", c.Task, maxRunLibraries)

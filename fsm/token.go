@@ -98,13 +98,13 @@ func (c *CreateToken) apply(t *tx) *Error {
 		return refuse(CodeInvalid, "role %q: use viewer, operator or admin", clip(string(c.Role), 32))
 	}
 	if c.Expires != 0 && c.Expires <= t.now {
-		return refuse(CodeInvalid, "the token would have expired already")
+		return refuse(CodeInvalid, "the token's expiry must be in the future")
 	}
 	if get[*Token](t.txn, tableTokens, c.ID) != nil {
 		return refuse(CodeExists, "token %s exists", c.ID)
 	}
 	if count(t.txn, tableTokens) >= MaxTokens {
-		return refuse(CodeLimit, "there are %d tokens, the limit: revoke some", MaxTokens)
+		return refuse(CodeLimit, "there are %d tokens, which is the limit: revoke some", MaxTokens)
 	}
 	t.put(tableTokens, &Token{
 		Meta: t.fresh(), ID: c.ID, Name: c.Name, Hash: c.Hash, Role: c.Role,
@@ -192,7 +192,7 @@ func (c *IssueToken) apply(t *tx) *Error {
 		return err
 	}
 	if c.Expires != 0 && c.Expires <= t.now {
-		return refuse(CodeInvalid, "the token would have expired already")
+		return refuse(CodeInvalid, "the token's expiry must be in the future")
 	}
 	if get[*Token](t.txn, tableTokens, c.ID) != nil {
 		return refuse(CodeExists, "token %s exists", c.ID)
@@ -238,9 +238,9 @@ func (c *IssueToken) replaced(t *tx) (*Token, *Error) {
 	case old == nil:
 		return nil, refuse(CodeNotFound, "there is no token %s", clip(c.Replaces, 32))
 	case !old.usable(t.now):
-		return nil, refuse(CodeState, "token %s has ended: make a new one", old.ID)
+		return nil, refuse(CodeState, "token %s has expired or was revoked; create a new one", old.ID)
 	case c.Name != "" || c.Role != "" || len(c.Documents)+len(c.Tags)+len(c.Tasks) > 0:
-		return nil, refuse(CodeInvalid, "a token that replaces another has its name, role and scope")
+		return nil, refuse(CodeInvalid, "a token that replaces another inherits its name, role and scope, so leave them out")
 	}
 	return old, nil
 }
@@ -255,14 +255,14 @@ func (t *tx) checkTokenScope(k *Token) *Error {
 		return err
 	}
 	if len(k.Documents) > MaxScope || len(k.Tags) > MaxScope || len(k.Tasks) > MaxScope {
-		return refuse(CodeInvalid, "a token is for at most %d patterns of documents, %d of tasks and %d tags", MaxScope, MaxScope, MaxScope)
+		return refuse(CodeInvalid, "a token can be limited to at most %d patterns of documents, %d of tasks and %d tags", MaxScope, MaxScope, MaxScope)
 	}
 	if k.Scoped() && k.Role == RoleAdmin {
 		return refuse(CodeInvalid, "an admin cannot be limited to documents, tasks or tags: use another role")
 	}
 	for _, p := range slices.Concat(k.Documents, k.Tasks) {
 		if p == "" || len(p) > 2*MaxNameBytes || strings.ContainsFunc(p, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-			return refuse(CodeInvalid, "%q is no pattern of documents or tasks: use 1 to %d printable bytes with * and ?",
+			return refuse(CodeInvalid, "%q is not a valid pattern of documents or tasks: use 1 to %d printable bytes with * and ?",
 				clip(p, 64), 2*MaxNameBytes)
 		}
 	}
@@ -291,7 +291,7 @@ func (t *tx) makeRoomForToken() *Error {
 		}
 	}
 	if first == nil {
-		return refuse(CodeLimit, "there are %d tokens, the limit: revoke some", MaxTokens)
+		return refuse(CodeLimit, "there are %d tokens, which is the limit: revoke some", MaxTokens)
 	}
 	t.del(tableTokens, first)
 	if use := get[*TokenUse](t.txn, tableUses, first.ID); use != nil {

@@ -76,7 +76,7 @@ const (
 
 // triggerForms describes the syntax of triggers in error messages.
 const triggerForms = "write cron EXPRESSION, every DURATION, once TIME, continuous [DURATION], after TASK [succeeded|failed|any], " +
-	"all-of TASK TASK... within DURATION, or external; and behind it, as needed: from TIME, until TIME, off"
+	"all-of TASK TASK... within DURATION, or external; optionally followed by from TIME, until TIME, off"
 
 // ParseTrigger parses the text form of a trigger. Task names that contain spaces must be quoted.
 //
@@ -92,7 +92,7 @@ const triggerForms = "write cron EXPRESSION, every DURATION, once TIME, continuo
 func ParseTrigger(text string) (Trigger, error) {
 	g, err := parseTrigger(words(text))
 	if err != nil {
-		return Trigger{}, fmt.Errorf("trigger %s: %s", unicode15.Quote(clip(text, 128)), Reword(err.Error()))
+		return Trigger{}, fmt.Errorf("trigger %q: %w", clip(text, 128), err)
 	}
 	return g, nil
 }
@@ -104,7 +104,7 @@ func parseTrigger(words []string) (Trigger, error) {
 		return g, err
 	}
 	if len(words) == 0 {
-		return g, fmt.Errorf("it says nothing: %s", triggerForms)
+		return g, fmt.Errorf("it is empty; %s", triggerForms)
 	}
 	g.Kind = TriggerKind(words[0])
 	args := words[1:]
@@ -157,7 +157,7 @@ func (g *Trigger) conditions(words []string) ([]string, error) {
 func parseTime(word string) (Stamp, error) {
 	t, err := time.Parse(time.RFC3339, word)
 	if y := t.UTC().Year(); err != nil || y < 1970 || y > 2200 {
-		return 0, fmt.Errorf("%s is no time such as 2030-01-31T06:00:00Z", unicode15.Quote(clip(word, 64)))
+		return 0, fmt.Errorf("%q is not a time such as 2030-01-31T06:00:00Z", clip(word, 64))
 	}
 	return StampOf(t), nil
 }
@@ -165,7 +165,7 @@ func parseTime(word string) (Stamp, error) {
 func parseSpan(word string) (time.Duration, error) {
 	d, err := peer.ParseDuration(word)
 	if err != nil || d <= 0 {
-		return 0, fmt.Errorf("%s is no duration such as 90s or 1h30m", unicode15.Quote(clip(word, 64)))
+		return 0, fmt.Errorf("%q is not a duration such as 90s or 1h30m", clip(word, 64))
 	}
 	return d, nil
 }
@@ -180,7 +180,7 @@ func parseEnd(words []string) (OccurrenceState, error) {
 	case "any":
 		return "", nil
 	}
-	return "", fmt.Errorf("%s: a run has succeeded, failed, or any", unicode15.Quote(clip(words[0], 64)))
+	return "", fmt.Errorf("%q: the result must be succeeded, failed or any", clip(words[0], 64))
 }
 
 // String returns the text form that ParseTrigger accepts.
@@ -258,7 +258,7 @@ func (g *Trigger) check() error {
 		}
 	}
 	if g.On != "" && g.On != OccurrenceSucceeded && g.On != OccurrenceFailed {
-		return fmt.Errorf("a run has succeeded or failed, not %s", clip(string(g.On), 64))
+		return fmt.Errorf("the result must be succeeded or failed, not %s", clip(string(g.On), 64))
 	}
 	return nil
 }
@@ -279,11 +279,11 @@ func ParseWindow(text string) (Window, error) {
 	words := unicode15.Fields(text)
 	n := len(words)
 	if n < 3 || words[n-2] != "for" {
-		return Window{}, fmt.Errorf("window %s: write EXPRESSION for DURATION, such as 0 22 * * sat for 6h", unicode15.Quote(clip(text, 128)))
+		return Window{}, fmt.Errorf("window %q: write EXPRESSION for DURATION, such as 0 22 * * sat for 6h", clip(text, 128))
 	}
 	d, err := parseSpan(words[n-1])
 	if err != nil {
-		return Window{}, fmt.Errorf("window %s: %w", unicode15.Quote(clip(text, 128)), err)
+		return Window{}, fmt.Errorf("window %q: %w", clip(text, 128), err)
 	}
 	return Window{Cron: strings.Join(words[:n-2], " "), For: d}, nil
 }
@@ -293,8 +293,8 @@ func (w Window) String() string { return w.Cron + " for " + shortDuration(w.For)
 
 func (w Window) check() error {
 	if w.Cron == "" || len(w.Cron) > 2*MaxNameBytes || w.For < time.Minute || w.For > maxWindow {
-		return fmt.Errorf("window %s: it needs a cron expression, and lasts 1m to %s",
-			unicode15.Quote(clip(w.String(), 128)), shortDuration(maxWindow))
+		return fmt.Errorf("window %q: it needs a cron expression and a duration of 1m to %s",
+			clip(w.String(), 128), shortDuration(maxWindow))
 	}
 	return nil
 }

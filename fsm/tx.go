@@ -145,13 +145,13 @@ func match(m Match, meta Meta, what string) *Error {
 	case m == 0:
 		return nil
 	case m == Absent && meta.Modified != 0:
-		return refuse(CodeConflict, "%s exists already", what)
+		return refuse(CodeConflict, "%s already exists", what)
 	case m == Absent:
 		return nil
 	case meta.Modified == 0:
-		return refuse(CodeNotFound, "%s is not there", what)
+		return refuse(CodeNotFound, "%s does not exist", what)
 	case uint64(m) != meta.Modified:
-		return refuse(CodeConflict, "%s was changed meanwhile: it is at revision %d, not %d; read it again", what, meta.Modified, uint64(m))
+		return refuse(CodeConflict, "%s has changed since you read it: it is at revision %d, not %d; read it again", what, meta.Modified, uint64(m))
 	}
 	return nil
 }

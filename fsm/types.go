@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
-	"github.com/ushercluster/usher/fsm/unicode15"
 )
 
 // Stamp is a point in time as the state stores it: nanoseconds since the Unix
@@ -104,11 +103,11 @@ type Proposal struct {
 }
 
 // Result is the outcome of a command. It is the same on every node, and for every retry with the same ID. Only the wording of Message
-// may differ between releases, from feature level 17.
+// may differ between releases.
 type Result struct {
 	Revision uint64 // the revision assigned to the command
 	Code     Code   // empty on success
-	Message  string // reason for a rejection, as stored; see Reword
+	Message  string // reason for a rejection
 	Repeated bool   // this ID had been applied before; nothing was done now
 }
 
@@ -142,12 +141,11 @@ const (
 // Error is the rejection of a command. It is deterministic: the same command gets the same error until the state changes.
 type Error struct {
 	Code     Code
-	Message  string // as stored; display the result of Error instead
+	Message  string
 	Revision uint64
 }
 
-// Error returns the message in its wording for display.
-func (e *Error) Error() string { return Reword(e.Message) }
+func (e *Error) Error() string { return e.Message }
 
 // IsCode reports whether err is a rejection with the given code.
 func IsCode(err error, c Code) bool {
@@ -156,28 +154,7 @@ func IsCode(err error, c Code) bool {
 }
 
 func refuse(c Code, format string, args ...any) *Error {
-	if false {
-		_ = fmt.Sprintf(format, args...) // This call makes go vet check the callers' formats.
-	}
-
-	pinned := make([]any, len(args))
-	for i, arg := range args {
-		pinned[i] = pinnedArgument{arg}
-	}
-	return &Error{Code: c, Message: fmt.Sprintf(format, pinned...)}
-}
-
-// pinnedArgument is an argument of a rejection. Below levelCodeHash, rejections are hashed, so %q must not follow the compiler's
-// version of Unicode.
-type pinnedArgument struct{ value any }
-
-// Format implements fmt.Formatter.
-func (a pinnedArgument) Format(out fmt.State, verb rune) {
-	if verb == 'q' {
-		_, _ = fmt.Fprint(out, unicode15.Quote(fmt.Sprint(a.value)))
-		return
-	}
-	_, _ = fmt.Fprintf(out, fmt.FormatString(out, verb), a.value)
+	return &Error{Code: c, Message: fmt.Sprintf(format, args...)}
 }
 
 // Limits on the state.

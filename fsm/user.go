@@ -113,7 +113,7 @@ func (c *PutUser) apply(t *tx) *Error {
 	case row.Hash == "":
 		return refuse(CodeInvalid, "user %s needs a password", row.Name)
 	case count(t.txn, tableUsers) >= MaxUsers:
-		return refuse(CodeLimit, "there are %d users, the limit: more belong in a directory", MaxUsers)
+		return refuse(CodeLimit, "there are %d users, which is the limit: use an LDAP directory for more users", MaxUsers)
 	}
 	if err := match(c.If, m, "user "+row.Name); err != nil {
 		return err
@@ -208,11 +208,11 @@ func (u *User) check() *Error {
 	line := func(s string, most int) bool { return s != "" && len(s) <= most && isTrimmedLine(s) }
 	switch {
 	case !line(u.Name, maxUserBytes):
-		return refuse(CodeInvalid, "the name of a user is one line of 1 to %d bytes", maxUserBytes)
+		return refuse(CodeInvalid, "the name of a user must be one line of 1 to %d bytes", maxUserBytes)
 	case len(u.Groups) > maxUserGroups || slices.ContainsFunc(u.Groups, func(s string) bool { return !line(s, MaxNameBytes) }):
 		return refuse(CodeInvalid, "user %s: at most %d groups, with names of at most %d bytes", u.Name, maxUserGroups, MaxNameBytes)
 	case len(u.Hash) > maxHashBytes || u.Hash != "" && !strings.HasPrefix(u.Hash, "$argon2id$"):
-		return refuse(CodeInvalid, "user %s: the password must come as a hash by Argon2id", u.Name)
+		return refuse(CodeInvalid, "user %s: the password must be an Argon2id hash", u.Name)
 	}
 	u.Groups = sortedUnique(u.Groups)
 	return nil
@@ -251,7 +251,7 @@ func (c *RemoveUser) auditSummary() (string, string) { return clip(c.Name, 256),
 func (c *RemoveUser) apply(t *tx) *Error {
 	old := get[*User](t.txn, tableUsers, c.Name)
 	if old == nil {
-		return refuse(CodeNotFound, "there is no user %q among the cluster's own", clip(c.Name, 64))
+		return refuse(CodeNotFound, "there is no user %q among the local users", clip(c.Name, 64))
 	}
 	if err := match(c.If, old.Meta, "user "+c.Name); err != nil {
 		return err
@@ -332,9 +332,9 @@ func (c *CreateUserToken) apply(t *tx) *Error {
 	}
 	switch {
 	case !isLine(row.Note, MaxNameBytes):
-		return refuse(CodeInvalid, "the note of a token is one line of at most %d bytes", MaxNameBytes)
+		return refuse(CodeInvalid, "the note of a token must be one line of at most %d bytes", MaxNameBytes)
 	case row.Expires <= t.now || row.Expires > t.now.Add(LongestUserToken):
-		return refuse(CodeInvalid, "the token of a user ends within a year from now")
+		return refuse(CodeInvalid, "a user token must expire in the future, and within a year")
 	case row.Application != DefaultApplication && get[*Application](t.txn, tableApplications, row.Application) == nil:
 		return refuse(CodeNotFound, "there is no application %q", clip(row.Application, 64))
 	case get[*UserToken](t.txn, tableUserTokens, row.ID) != nil:
@@ -358,7 +358,7 @@ func (t *tx) makeRoomForUserToken() *Error {
 	}) {
 		return nil
 	}
-	return refuse(CodeLimit, "users have %d tokens, the limit: revoke some, which makes room after an hour", MaxUserTokens)
+	return refuse(CodeLimit, "users have %d tokens, which is the limit: revoke some, which makes room after an hour", MaxUserTokens)
 }
 
 // RevokeUserToken revokes a user token immediately.

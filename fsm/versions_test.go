@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -33,7 +34,7 @@ const (
 
 // TestEveryReleaseDecidesLikeThisVersion applies the same logs with each release and with this version, as nodes do during an upgrade.
 // The logs are the golden logs of the release's levels, mixed with randomly altered commands. All results and
-// all states must be equal.
+// all states must be equal, except for the texts of rejections.
 func TestEveryReleaseDecidesLikeThisVersion(t *testing.T) {
 	testtier.E2E(t, "it builds the releases from the Git history")
 	for _, release := range released.All() {
@@ -107,18 +108,22 @@ func compareVersions(t *testing.T, binary string, start []byte, script []string)
 	theirs := bufio.NewScanner(bytes.NewReader(output))
 	theirs.Buffer(nil, 1<<20)
 	var entry []byte // the last one that was applied
-	same := func(ours string) {
+	next := func() string {
+		theirs.Scan() // After the end, the text is empty, and so differs.
+		return theirs.Text()
+	}
+	same := func(ours, released string) {
 		t.Helper()
-		if !theirs.Scan() || theirs.Text() != ours {
+		if released != ours {
 			_, c := firstOfEntry(t, entry)
-			t.Fatalf("after %s %+v\nthe release:  %s\nthis version: %s", c.kind(), c, theirs.Text(), ours)
+			t.Fatalf("after %s %+v\nthe release:  %s\nthis version: %s", c.kind(), c, released, ours)
 		}
 	}
 	original, commands, rejected := f, 0, 0
 	for _, step := range script {
 		switch step {
 		case stepHash:
-			same(f.View().Hash())
+			same(releasedHash(f), next())
 		case stepFork:
 			f = restored(t, original)
 		case stepBack:
@@ -126,14 +131,17 @@ func compareVersions(t *testing.T, binary string, start []byte, script []string)
 		default:
 			entry, err = hex.DecodeString(step)
 			testkit.OK(t, err)
-			results, err := f.Apply(entry)
-			testkit.OK(t, err)
-			for _, r := range results {
-				same(fmt.Sprintf("%d %s %+q", r.Revision, r.Code, r.Message)) // Unlike %q, this does not depend on the compiler.
+			applyWithTexts(t, f, entry, func(_ int, r Result) string {
+				decision, quoted, _ := strings.Cut(next(), ` "`)
+				same(fmt.Sprintf("%d %s", r.Revision, r.Code), decision)
 				if commands++; r.Code != "" {
 					rejected++
 				}
-			}
+
+				text, err := strconv.Unquote(`"` + quoted)
+				testkit.OK(t, err)
+				return text
+			})
 		}
 	}
 	if accepted := commands - rejected; accepted < commands/20 || rejected < commands/20 {

@@ -53,10 +53,9 @@ func (v View) hash() []byte {
 	h := sha256.New()
 	h.Write(v.chain[:])
 	w := newRowWriter(h)
-	omitsTexts := v.FeatureLevel() >= levelCodeHash
 	for _, t := range tables() {
 		for row := range v.rows(t) {
-			if result, ok := row.(*KeyedResult); ok && omitsTexts {
+			if result, ok := row.(*KeyedResult); ok {
 				bare := *result
 				bare.Message = ""
 				row = &bare
@@ -95,15 +94,6 @@ func (v View) Rows() map[string]int {
 		out[t.name] = n
 	}
 	return out
-}
-
-// TrimActor returns a without the caller's address if the cluster's feature level is so low that some node may be unable to decode that
-// field.
-func (v View) TrimActor(a Actor) Actor {
-	if c := v.Cluster(); a.From != "" && (c == nil || c.FeatureLevel < levelAccess) {
-		a.From = ""
-	}
-	return a
 }
 
 // Tables is a set of tables of the state.

@@ -38,9 +38,9 @@ func (c *Acknowledge) auditSummary() (string, string) { return c.Warning, clip(c
 func (c *Acknowledge) apply(t *tx) *Error {
 	switch {
 	case c.Warning == "" || len(c.Warning) > maxWarningID || !utf8.ValidString(c.Warning):
-		return refuse(CodeInvalid, "name the warning in 1 to %d bytes", maxWarningID)
+		return refuse(CodeInvalid, "specify a warning ID of 1 to %d bytes", maxWarningID)
 	case len(c.Note) > maxWarningNote || !utf8.ValidString(c.Note):
-		return refuse(CodeInvalid, "a note is UTF-8 of at most %d bytes", maxWarningNote)
+		return refuse(CodeInvalid, "a note must be UTF-8 text of at most %d bytes", maxWarningNote)
 	}
 	old := get[*Acknowledgement](t.txn, tableAcknowledgements, c.Warning)
 	var m Meta
@@ -177,7 +177,7 @@ func (c *SilenceWarning) auditSummary() (string, string) {
 
 func (c *SilenceWarning) apply(t *tx) *Error {
 	if c.Warning == "" || len(c.Warning) > maxWarningID || !utf8.ValidString(c.Warning) {
-		return refuse(CodeInvalid, "name the warning in 1 to %d bytes", maxWarningID)
+		return refuse(CodeInvalid, "specify a warning ID of 1 to %d bytes", maxWarningID)
 	}
 	old := get[*Silence](t.txn, tableSilences, c.Warning)
 	var m Meta
@@ -189,14 +189,14 @@ func (c *SilenceWarning) apply(t *tx) *Error {
 	}
 	switch {
 	case c.End && old == nil:
-		return refuse(CodeNotFound, "%s is not silent", c.Warning)
+		return refuse(CodeNotFound, "%s is not silenced", c.Warning)
 	case c.End:
 		t.del(tableSilences, old)
 		return nil
 	case c.Until != 0 && (c.Until <= t.now || c.Until > t.now.Add(MaxSilence)):
-		return refuse(CodeInvalid, "a warning can be silent for up to %d days from now, or until it is over", MaxSilence/(24*time.Hour))
+		return refuse(CodeInvalid, "a warning can be silenced for up to %d days from now, or until it is over", MaxSilence/(24*time.Hour))
 	case len(c.Reason) > maxSilenceBytes || !utf8.ValidString(c.Reason):
-		return refuse(CodeInvalid, "a reason is UTF-8 of at most %d bytes", maxSilenceBytes)
+		return refuse(CodeInvalid, "a reason must be UTF-8 text of at most %d bytes", maxSilenceBytes)
 	}
 	if old == nil {
 		if err := t.makeRoomForSilence(); err != nil {
@@ -220,7 +220,7 @@ func (t *tx) makeRoomForSilence() *Error {
 	}
 	over := slices.DeleteFunc(silences, func(s *Silence) bool { return !s.over(t.now) })
 	if len(over) == 0 {
-		return refuse(CodeLimit, "%d warnings are silent, the limit", maxSilences)
+		return refuse(CodeLimit, "%d warnings are silenced, which is the limit", maxSilences)
 	}
 	for _, s := range over {
 		t.del(tableSilences, s)
@@ -241,7 +241,7 @@ func (c *TestAlarm) auditSummary() (string, string) {
 
 func (c *TestAlarm) apply(t *tx) *Error {
 	if c.Until != 0 && (c.Until <= t.now || c.Until > t.now.Add(MaxAlarmTest)) {
-		return refuse(CodeInvalid, "a test of alarms ends within %d minutes from now", MaxAlarmTest/time.Minute)
+		return refuse(CodeInvalid, "a test alarm must end within %d minutes from now", MaxAlarmTest/time.Minute)
 	}
 	var m Meta
 	if old := get[*AlarmTest](t.txn, tableAlarmTest, tableAlarmTest); old != nil {

@@ -319,23 +319,23 @@ func TestReplicaWarningsAreShownOnOtherNodes(t *testing.T) {
 		r.seedLibrary()
 		c := r.client(n2, r.tok.Viewer)
 		r.tr.Must(t, &fsm.PutLibrary{Name: "sales", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
-		packed := fsm.PackWarnings([]fsm.CarrierWarning{
-			{Code: api.WarnLibraryUnpublished, Text: "one"}, {Code: api.WarnLibrarySetAside, Text: "two"},
-		})
+		unpublished := fsm.CarrierWarning{Code: api.WarnLibraryUnpublished, Text: "one"}
+		aside := fsm.CarrierWarning{Code: api.WarnLibrarySetAside, Text: "two"}
 		for _, tt := range []struct {
-			reported, problem, warning string
-			ids                        []string
-			unpublished                int
+			reported         []fsm.CarrierWarning
+			problem, warning string
+			ids              []string
+			unpublished      int
 		}{
-			{packed, "", "one; two", []string{"library_set_aside/sales/alpha", "library_unpublished/sales/alpha"}, 1},
-			{fsm.PackWarnings([]fsm.CarrierWarning{{Code: api.WarnLibrarySetAside, Text: "two"}}), "", "two", []string{"library_set_aside/sales/alpha"}, 0},
-			{fsm.PackWarnings([]fsm.CarrierWarning{{Code: library.WarnUndone, Text: "two"}}), "", "two", []string{"library_set_aside/sales/alpha/undone"}, 0},
-			{"the disk is full", "the disk is full", "", []string{"library_behind/sales/alpha"}, 1},
-			{"", "", "", nil, 0},
+			{[]fsm.CarrierWarning{unpublished, aside}, "", "one; two", []string{"library_set_aside/sales/alpha", "library_unpublished/sales/alpha"}, 1},
+			{[]fsm.CarrierWarning{aside}, "", "two", []string{"library_set_aside/sales/alpha"}, 0},
+			{[]fsm.CarrierWarning{{Code: library.WarnUndone, Text: "two"}}, "", "two", []string{"library_set_aside/sales/alpha/undone"}, 0},
+			{nil, "the disk is full", "", []string{"library_behind/sales/alpha"}, 1},
+			{nil, "", "", nil, 0},
 		} {
 			r.tr.Must(t, &fsm.ReportCarrier{
 				Node: n1, Library: r.tr.FSM.View().Library("sales").ID(), Disk: bytes.Repeat([]byte{1}, 16),
-				Folder: "/srv/usher/sales", Problem: tt.reported,
+				Folder: "/srv/usher/sales", Problem: tt.problem, WarningList: tt.reported,
 			})
 			all, err := c.Warnings(t.Context())
 			testkit.OK(t, err)

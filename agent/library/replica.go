@@ -479,7 +479,7 @@ func (r *replica) report(ctx context.Context) error {
 		is, warnings = r.statusReport(f), r.warnings(f)
 		// A replica that has stopped reports only why.
 		if is.Problem == "" {
-			is.SetWarnings(warnings, n.View().FeatureLevel())
+			is.SetWarnings(warnings)
 		}
 	case f == nil && known != nil: // The folder is no longer available, so repeat the last report with the reason added.
 		is = fsm.ReportCarrier{

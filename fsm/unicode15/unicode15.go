@@ -1,44 +1,15 @@
 // Package unicode15 treats text as Go 1.26 does, whichever compiler builds it.
 //
-// The standard library follows new versions of Unicode, in which further characters are printable or have another case. Nodes that were
+// The standard library follows new versions of Unicode, in which further characters have another case. Nodes that were
 // built with different versions of Go must still make the same decisions, and agree on the names of users and documents. Each function
-// here has the results of its namesake in strings, strconv or unicode with Unicode 15.0.
+// here has the results of its namesake in strings or unicode with Unicode 15.0.
 package unicode15
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 )
-
-// Quote returns s as a double-quoted Go string literal, like the verb %q.
-func Quote(s string) string {
-	var out strings.Builder
-	out.WriteByte('"')
-
-	for s != "" {
-		r, size := utf8.DecodeRuneInString(s)
-		character := s[:size]
-		s = s[size:]
-
-		// ASCII and invalid bytes are quoted alike in every version of Unicode.
-		if size > 1 && isPrint(r) {
-			out.WriteString(character)
-			continue
-		}
-		escaped := strconv.QuoteToASCII(character)
-		out.WriteString(escaped[1 : len(escaped)-1])
-	}
-
-	out.WriteByte('"')
-	return out.String()
-}
-
-func isPrint(r rune) bool {
-	boundsUpToR, _ := slices.BinarySearch(printable, r+1)
-	return boundsUpToR%2 == 1
-}
 
 // ToLower returns s with all letters in lowercase.
 func ToLower(s string) string { return strings.Map(LowerRune, s) }

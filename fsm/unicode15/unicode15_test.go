@@ -11,12 +11,11 @@ import (
 )
 
 // checksum describes how a set of functions treats every character.
-func checksum(printable, space func(rune) bool, lower, fold func(rune) rune) string {
+func checksum(space func(rune) bool, lower, fold func(rune) rune) string {
 	sum := sha256.New()
 	var line []byte
 	for r := range rune(unicode.MaxRune + 1) {
-		line = strconv.AppendBool(line[:0], printable(r))
-		line = strconv.AppendBool(line, space(r))
+		line = strconv.AppendBool(line[:0], space(r))
 		line = strconv.AppendInt(line, int64(lower(r)-r), 10)
 		line = strconv.AppendInt(append(line, ' '), int64(fold(r)-r), 10)
 		sum.Write(line)
@@ -33,14 +32,14 @@ func lowestOfSameFold(r rune) rune {
 }
 
 func TestEveryCharacterIsTreatedAsInGo126(t *testing.T) {
-	const want = "e095a5f3e2ecd0affc9788b13936a2023adfdd6d58c5f9156bcdc86b525deb1f"
-	if got := checksum(isPrint, IsSpace, LowerRune, FoldRune); got != want {
+	const want = "555b44e5828e9b65c2150cc395bb85c403d8dd9dc69b80160fc23728c3daa9e5"
+	if got := checksum(IsSpace, LowerRune, FoldRune); got != want {
 		t.Errorf("the checksum of the tables is %s, want %s: released decisions rest on them", got, want)
 	}
 
 	// This shows where the checksum comes from.
 	if unicode.Version == "15.0.0" {
-		if got := checksum(strconv.IsPrint, unicode.IsSpace, unicode.ToLower, lowestOfSameFold); got != want {
+		if got := checksum(unicode.IsSpace, unicode.ToLower, lowestOfSameFold); got != want {
 			t.Errorf("the checksum of the standard library's tables is %s, want %s", got, want)
 		}
 	}
@@ -62,8 +61,8 @@ func TestFunctionsMatchTheirNamesakesForOldCharacters(t *testing.T) {
 
 	for range 20_000 {
 		a, b := text(), text()
-		got := fmt.Sprintf("%s %+q %+q %+q %t", Quote(a), ToLower(a), TrimSpace(a), Fields(a), EqualFold(a, b))
-		want := fmt.Sprintf("%q %+q %+q %+q %t", a, strings.ToLower(a), strings.TrimSpace(a), strings.Fields(a), strings.EqualFold(a, b))
+		got := fmt.Sprintf("%+q %+q %+q %t", ToLower(a), TrimSpace(a), Fields(a), EqualFold(a, b))
+		want := fmt.Sprintf("%+q %+q %+q %t", strings.ToLower(a), strings.TrimSpace(a), strings.Fields(a), strings.EqualFold(a, b))
 		if got != want {
 			t.Fatalf("for %+q and %+q, the results are %s, want %s", a, b, got, want)
 		}

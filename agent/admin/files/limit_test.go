@@ -27,7 +27,7 @@ func TestLibrariesWarnBeforeTheFileLimit(t *testing.T) {
 func TestLibraryHasOneWarningAboutItsLatestMassDeletion(t *testing.T) {
 	var replicas []*fsm.Carrier
 	for _, text := range []string{"after 2030-01-02", "after 2030-01-03", "after 2030-01-01"} {
-		replicas = append(replicas, &fsm.Carrier{Problem: fsm.PackWarnings([]fsm.CarrierWarning{{Code: api.WarnLibraryEmptied, Text: text}})})
+		replicas = append(replicas, &fsm.Carrier{WarningList: []fsm.CarrierWarning{{Code: api.WarnLibraryEmptied, Text: text}}})
 	}
 
 	got := emptiedWarning(&fsm.Library{Name: "inbox"}, replicas)

@@ -62,7 +62,10 @@ func (a *agreement) run() {
 		}
 
 		if v, ok := a.local.state.TakeHourly(); ok {
-			a.setWhole(pulse.Whole{Revision: v.Revision(), Sum: uint64(v.WholeSum())})
+			// Other nodes compare every checksum that has a revision, so an unknown one must not be sent.
+			if sum := v.WholeSum(); sum != 0 {
+				a.setWhole(pulse.Whole{Revision: v.Revision(), Sum: uint64(sum)})
+			}
 		}
 
 		reported := map[peer.ID]pulse.State{}

@@ -24,6 +24,13 @@ func TestNodesDetectDivergedState(t *testing.T) {
 			testkit.OK(t, err)
 			time.Sleep(3 * time.Second)
 		}
+		for _, cmd := range []fsm.Command{
+			&fsm.ReportNode{ID: l.id, Boot: 1, FeatureLevel: fsm.StartLevel}, &fsm.RaiseFeatureLevel{To: fsm.StartLevel},
+		} {
+			_, err := l.store.Apply(t.Context(), fsm.Proposal{Command: cmd})
+			testkit.OK(t, err)
+		}
+
 		write("a")
 		for _, m := range c.nodes {
 			if d := m.store.Differing(); len(d) > 0 {
@@ -45,6 +52,19 @@ func TestNodesDetectDivergedState(t *testing.T) {
 		}
 		if d := odd.store.Differing(); len(d) != 2 {
 			t.Errorf("diverged node: Differing() = %v, want both other nodes", d)
+		}
+	})
+}
+
+// A release that hashes the texts of rejections would take a checksum of 0 for a difference.
+func TestNodeSendsNoHourlyChecksumWhileItIsUnknown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 1)
+		defer c.stopAll()
+		time.Sleep(2 * compareEvery) // The cluster's first entry has begun an hour.
+
+		if got := l.store.agreement.wholeSum(); got != (pulse.Whole{}) {
+			t.Errorf("at level %d, the node sends %+v, want nothing", l.store.View().FeatureLevel(), got)
 		}
 	})
 }

@@ -149,7 +149,7 @@ func (p *proposer) enqueue(ctx context.Context, c *pendingCommand, in *fsm.Propo
 	}
 
 	c.urgent = isUrgent(in.Command)
-	c.item = fsm.Item{ID: in.ID, Known: in.Known, Actor: p.local.View().TrimActor(in.Actor), Command: cmd}
+	c.item = fsm.Item{ID: in.ID, Known: in.Known, Actor: in.Actor, Command: cmd}
 	select {
 	case p.queue <- c:
 	default:

@@ -220,7 +220,7 @@ func (a *Allocator) now() fsm.Stamp { return fsm.StampOf(a.cfg.Now()) }
 
 // refuse returns the *Refusal for a session, and remembers it for Refused. why is nil if this node's state does not explain it yet.
 func (a *Allocator) refuse(s Session, text string, why *fsm.SeatRefusal) error {
-	r := &Refusal{Text: fsm.Reword(text)}
+	r := &Refusal{Text: text}
 	if why != nil {
 		r.Cause, r.Free = why.Cause, time.Duration(max(why.Free-a.now(), 0))
 	}

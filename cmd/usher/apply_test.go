@@ -46,8 +46,9 @@ func TestApplyAndPartialRestorePrintExpectedOutputAndErrors(t *testing.T) {
 		apply+"--secrets ./tagged", "cluster apply - --secrets -",
 		restore+"--all", restore+"--over --dry-run", restore+"--over --only grant", restore+"--over --only grants/gone",
 		restore+"--over --only grants --dry-run", restore+"--over --only settings/log.level --yes --widen")
-	server.on("POST /v1/cluster/apply",
-		refused(422, api.CodeInvalid, `line 3: grants.hr: there is no application "hr"`, "correct the file"))
+	const cause = `grants.hr: there is no application "hr"`
+	mistake := &api.Problem{Status: 422, Code: api.CodeInvalid, Detail: "line 3: " + cause, Cause: cause, Next: "correct the file"}
+	server.on("POST /v1/cluster/apply", answer{status: mistake.Status, body: mistake})
 	run(apply+"--yes", restore+"--over --only grants")
 	commandtest.Golden(t, "apply.txt", strings.ReplaceAll(text.String(), dir, "."))
 }

@@ -8,10 +8,7 @@ import (
 	"time"
 )
 
-// TestLevel17CommandsGiveTheirRecordedResults continues from the end of the log of level 16. Level 17 is not released, so -update
-// rewrites its files.
-//
-// For each change of a decision, send the command before toLevel, where the result must be that of level 16, and again after it.
+// TestLevel17CommandsGiveTheirRecordedResults continues from the end of the log of level 16.
 func TestLevel17CommandsGiveTheirRecordedResults(t *testing.T) {
 	r := newRecorder(t, filepath.Join("testdata", "level-17"))
 	r.next = 1 << 58 // Start above the command IDs that level 16 has used.
@@ -57,7 +54,11 @@ func (r *recorder) warningList(when string, raised bool) {
 	name, want := "replica-warnings-"+when, []CarrierWarning{{"first", "one text"}, {"second", "another"}}
 	library := r.ok(&PutLibrary{Name: name, Copies: 1, Least: 1}).Revision
 	report := &ReportCarrier{Node: r.f.View().Nodes()[0].ID, Library: library, Disk: []byte(name[len(name)-16:]), Folder: "/" + name}
-	report.SetWarnings(want, r.f.View().FeatureLevel())
+	if raised {
+		report.SetWarnings(want)
+	} else {
+		report.Problem = warningsHeader + "first one text\nsecond another\n"
+	}
 	r.ok(report)
 
 	row := restored(r.t, r.f).View().Carrier(library, report.Node)

@@ -19,7 +19,6 @@ import (
 	"github.com/ushercluster/usher/agent/engine/qlik/qliktest"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
-	"github.com/ushercluster/usher/fsm"
 )
 
 // senseCluster is a cluster whose three nodes each have a Qlik Sense proxy and engine. The engine of node N holds the app "app-N".
@@ -60,7 +59,7 @@ func (s *senseCluster) use(strategy string) {
 	s.succeeds(s.Node(1).API().PutApplication(s.T.Context(), "bi", api.ApplicationSpec{
 		Hosts: []string{"bi.example"}, Engines: []string{"sense*"}, Settings: map[string]string{
 			"engine.driver": "qliksense", "engine.health_probe": "tcp", "door.document_patterns": "/sense/app/{document}",
-			"placement.strategy": strategy, "placement.slow_start": "0s",
+			"placement.strategy": strategy,
 		},
 	}))
 	time.Sleep(5 * time.Second)
@@ -187,7 +186,7 @@ func TestImportedQlikSenseTaskChainSurvivesLeaderCrash(t *testing.T) {
 		s, ctx := newSenseCluster(t), t.Context()
 		text, err := os.ReadFile("../../cmd/usher/internal/migrate/testdata/chain.yaml")
 		testkit.OK(t, err)
-		file, err := taskspec.ParseFile(text, fsm.FeatureLevel)
+		file, err := taskspec.ParseFile(text)
 		testkit.OK(t, err)
 		central := s.WaitCentral()
 		s.succeeds(central.API().PutRule(ctx, "central", api.RuleSpec{Action: "run", Resource: "Transform", Condition: "node.is_central"}))

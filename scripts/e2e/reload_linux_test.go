@@ -61,7 +61,9 @@ func openReloadSite(t *testing.T, preset, command string) *reloadSite {
 	if binary == "" {
 		binary = buildUsher(t)
 	}
-	c, err := cluster.Open(t.Context(), cluster.Config{Binary: binary, Dir: dir, Nodes: 1, Engines: []string{"builtin"}})
+
+	// The empty entry avoids --engine none, with which a node refuses the application's engines too.
+	c, err := cluster.Open(t.Context(), cluster.Config{Binary: binary, Dir: dir, Nodes: 1, Engines: []string{""}})
 	testkit.OK(t, err)
 	t.Cleanup(func() { testkit.OK(t, c.Close()) })
 	s := &reloadSite{T: t, jobCluster: &jobCluster{Cluster: c}, broken: filepath.Join(dir, "app.broken")}

@@ -126,7 +126,7 @@ func (b *benchmark) parse(ctx context.Context, args []string, out, progress io.W
 
 	b.seeds = cmp.Or(seeds, 5)
 	b.length = cmp.Or(length, 75*time.Second)
-	b.warmUp = cmp.Or(warmUp, 30*time.Second) // This covers placement.slow_start.
+	b.warmUp = cmp.Or(warmUp, 30*time.Second)
 	if min(b.seeds, b.rate) < 1 || b.maxCores <= 0 || min(b.length, b.warmUp) < time.Second {
 		return nil, nil, fmt.Errorf("%w: --seeds, --rate and --cores must be positive, and --time and --warm-up at least 1s",
 			report.ErrUsage)

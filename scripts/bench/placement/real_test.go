@@ -28,7 +28,7 @@ func TestVisitorsDependOnlyOnTheSeed(t *testing.T) {
 }
 
 func TestVisitorsOfferTheSameLoadFromTheEndOfTheWarmUp(t *testing.T) {
-	const seeds, warmUp, end = 20, 20 * time.Second, 150 * time.Second
+	const seeds, warmUp, end = 200, 20 * time.Second, 150 * time.Second
 	for c, capacity := range map[change]float64{staysEqual: 3, becomesSlow: 2.25, isAdded: 3} {
 		for _, at := range []time.Duration{warmUp, end} {
 			var busy float64

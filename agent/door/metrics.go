@@ -160,7 +160,7 @@ func (e engineState) each(f func(desc *prometheus.Desc, kind prometheus.ValueTyp
 
 	add("engine_recent_requests", gauge, float64(e.recent.Requests), "Requests that an engine has got from this node in the last five minutes.")
 	add("engine_recent_errors", gauge, float64(e.recent.Errors),
-		"Those of an engine's recent requests that got a 5xx or no complete response.")
+		"Those of an engine's recent requests that have failed, including dead pages.")
 	add("engine_recent_median_seconds", gauge, e.recent.Median.D().Seconds(), "Time within which half of an engine's recent responses began.")
 	add("engine_recent_p95_seconds", gauge, e.recent.P95.D().Seconds(), "Time within which 95 % of an engine's recent responses began.")
 }

@@ -84,6 +84,7 @@ type ApplicationStatus struct {
 	Engines  int    `json:"engines"`
 	Healthy  int    `json:"healthy"`           // number of engines whose Condition is healthy
 	Failing  int    `json:"failing,omitempty"` // number of those that pass their probes, but fail their users
+	Busy     int    `json:"busy,omitempty"`    // number of those whose probes are late
 	Sessions int    `json:"sessions"`
 
 	// Only Client.ApplicationAccess sets these fields.

@@ -163,6 +163,11 @@ func TestOnlyServerThatIsOverloadedIsCalledBusyAndNotDrained(t *testing.T) {
 		if got := c.enginesAt(c.Node(1))[0].Condition(); got != api.ConditionBusy {
 			t.Errorf("the engine is listed as %s, want busy", got)
 		}
+		doctor, err := c.Node(1).API().Doctor(t.Context())
+		testkit.OK(t, err)
+		if checks := fmt.Sprint(doctor.Checks); !strings.Contains(checks, "busy at") {
+			t.Errorf("the doctor says %s, want a busy engine", checks)
+		}
 		c.servers[0].probeTime.Store(0)
 	})
 }

@@ -230,8 +230,8 @@ func (e *fakeEngine) websocket(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// scriptFinished is the end of the message with which Streamlit ends a run.
-const scriptFinished = "\x30\x00"
+// The messages with which Streamlit begins and ends a run.
+const scriptStarted, scriptFinished = "\x4a\x02\x10\x01", "\x30\x00"
 
 // streamlit acknowledges each message at once, and finishes its script later.
 func (e *fakeEngine) streamlit(w http.ResponseWriter, r *http.Request) {
@@ -243,7 +243,7 @@ func (e *fakeEngine) streamlit(w http.ResponseWriter, r *http.Request) {
 
 	for err == nil {
 		if _, _, err = ws.Read(r.Context()); err == nil {
-			_ = ws.Write(r.Context(), websocket.MessageBinary, []byte("running")) // The next write fails too.
+			_ = ws.Write(r.Context(), websocket.MessageBinary, []byte(scriptStarted)) // The next write fails too.
 			pause(r.Context(), time.Duration(e.scriptTime.Load()))
 			err = ws.Write(r.Context(), websocket.MessageBinary, []byte(scriptFinished))
 		}

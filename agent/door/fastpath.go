@@ -140,8 +140,6 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 		return balancer.Binding{}, false
 	case r.mayBeRelieved(): // Only the slow path takes a page load away from an overloaded engine.
 		return balancer.Binding{}, false
-	case d.moves.Any(): // The cookie may name an engine that the session has just left, and only the slow path follows moves.
-		return balancer.Binding{}, false
 	case set.private() && slices.ContainsFunc(set.Application.Answer, func(c HeaderChange) bool { return isForCaches([]byte(c.name)) }):
 		// The fast path appends configured headers unchanged, so this one could let a shared cache store a private response.
 		return balancer.Binding{}, false
@@ -152,6 +150,9 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 		return balancer.Binding{}, false
 	}
 	if d.peers.Route(d.cfg.Directory(), t.Engine) != t.Engine { // The cookie must get the new route.
+		return balancer.Binding{}, false
+	}
+	if d.moves.Concern(bindingOf(t)) { // Only the slow path follows a session that has just moved.
 		return balancer.Binding{}, false
 	}
 	// If the engine has been assigned to another application since the cookie was set, the slow path must replace the session.

@@ -90,8 +90,8 @@ func TestMovedSessionIsReachedThroughEveryDoor(t *testing.T) {
 						t.Errorf("the %s cookie at %s reached %s, want %s", name, door.name, a.seen.Engine, first.seen.Engine)
 					}
 				}
-				if door.door.moves.Any() {
-					t.Errorf("%s has recorded a move, which disables its fast path", door.name)
+				if door.door.moves.Concern(balancer.Binding{Session: before.ID, Engine: owner.engine.id}) {
+					t.Errorf("%s has recorded the move, want only the old owner to know of it", door.name)
 				}
 			}
 			// Only the new owner has the session, with its history.
@@ -468,6 +468,28 @@ func TestSessionMovesBetweenEnginesOfOneNode(t *testing.T) {
 			if l := owner.door.Sessions(nil); len(l) != 1 || l[0].Engine != other || l[0].Door != was.Door {
 				t.Errorf("the sessions are %+v, want one on %s with the entry door %s", l, other, was.Door)
 			}
+		}
+	})
+}
+
+func TestMoveKeepsOtherSessionsOnTheFastPath(t *testing.T) {
+	bubble(t, 2, func(s *testCluster) {
+		at, lost := s.nodes[0], s.nodes[1]
+		moving, staying := s.severalAt(at, lost, 1)[0], s.severalAt(at, at, 1)[0]
+		defer moving.closeConnections()
+		defer staying.closeConnections()
+
+		lost.engine.die()
+		time.Sleep(10 * time.Second)
+		moving.ok(at, "/")
+		staying.ok(at, "/")
+
+		synctest.Wait()
+		before := s.fast()
+		staying.ok(at, "/")
+		synctest.Wait()
+		if s.fast() != before+1 {
+			t.Errorf("after another session's move, %v requests took the fast path, want one", s.fast()-before)
 		}
 	})
 }

@@ -51,15 +51,15 @@ func recordAttempt(e *session.LocalEngine, r *request, a *attempt) {
 	case a.status != 0:
 		recent.Record(a.took)
 	case a.isAbandoned && a.took >= stats.LongWait: // Any other attempt without a response is not counted.
-		recent.RecordAbandoned(describe(peer.FaultAbandoned))
+		recent.RecordAbandoned(describe(peer.FaultAbandonedData))
 	}
 }
 
 // fault returns how the engine has failed the attempt, or 0 if it has not.
 func (a *attempt) fault(r *request) peer.Fault {
 	isError := a.status >= http.StatusInternalServerError && !a.isStarting
-	// Anyone can ask for a page that does not exist, but the start page must.
-	lacksStartPage := session.IsRefusal(a.status) && r.asksForStartPage()
+	// Anyone can ask for a page that does not exist, but the start page must, unless the application is an API.
+	lacksStartPage := session.IsRefusal(a.status) && r.asksForStartPage() && !a.mayBeScanner(r)
 
 	switch {
 	case isError, lacksStartPage:
@@ -95,6 +95,12 @@ func (a *attempt) gotNoResponse(r *request) bool {
 	return f.Sent && !isRepeated
 }
 
+// mayBeScanner reports whether the client is an anonymous program without a cookie.
+func (a *attempt) mayBeScanner(r *request) bool {
+	user, _ := r.sender()
+	return len(user) == 0 && a.session == session.ID{} && !r.loadsPage()
+}
+
 // asksForStartPage reports whether a user, and no monitor, asks for the address of the application itself.
 func (r *request) asksForStartPage() bool {
 	isStart := string(r.Path) == "/" || slices.ContainsFunc(r.set.Application.Hosts, func(host string) bool {
@@ -116,8 +122,10 @@ const (
 func isDeadPage(h tunnel.Hangup, servesPages bool) bool {
 	wasStarting := h.Frames <= 1 && h.After <= pageStart
 
-	// Other servers may close a WebSocket once it has served its purpose. Shiny never does, and does not always report an error as one.
-	isError := servesPages || h.Code == closeInternalError || h.Code == tunnel.CloseAbnormal
+	// Other servers may close a WebSocket once it has served its purpose, even without a close frame. Shiny never does, and does not
+	// always report an error as one.
+	hasVanished := h.Code == tunnel.CloseAbnormal && h.Replies == 0
+	isError := servesPages || h.Code == closeInternalError || hasVanished
 	return wasStarting && isError
 }
 

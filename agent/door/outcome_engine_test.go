@@ -443,6 +443,7 @@ func TestPageIsDeadOnlyIfItsEngineFailsBeforeItsUserHasActed(t *testing.T) {
 		"Python's does":                  {tunnel.Hangup{Code: 1001, Frames: 1, After: pageStart}, true, true},
 		"the connection breaks at once":  {tunnel.Hangup{Code: tunnel.CloseAbnormal}, false, true},
 		"another server has served it":   {tunnel.Hangup{Code: 1000, Frames: 1}, false, false},
+		"it then drops the connection":   {tunnel.Hangup{Code: tunnel.CloseAbnormal, Frames: 1, Replies: 1}, false, false},
 		"bad input":                      {tunnel.Hangup{Code: 1011, Frames: 2}, true, false},
 		"the engine ends a working page": {tunnel.Hangup{Code: 1011, Frames: 1, After: pageStart + 1}, true, false},
 	} {
@@ -461,6 +462,11 @@ func TestRefusalIsAFailureOnlyForAUsersStartPage(t *testing.T) {
 			b.get(at, "/?x")
 			b.get(at, "/missing")
 			b.get(at, "/", "User-Agent", "kube-probe/1.30")
+
+			s.only(owner)
+			scanner := s.browser()
+			scanner.get(at, "/")
+			scanner.closeConnections()
 		}
 		owner.engine.on(respond(403))
 		b.get(at, "/")

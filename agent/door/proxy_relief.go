@@ -114,12 +114,12 @@ func (x *exchange) sendReloadPage() {
 func (x *exchange) moveAmong(
 	ctx context.Context, b balancer.Binding, targets []peer.EngineID, why placement.Reason,
 ) (balancer.Binding, bool) {
-	to, pr := x.d.moves.Do(b, x.d.cfg.Now(), false, func() (balancer.Binding, *page.Problem) {
-		engine, err := x.d.balancer.ChooseMove(ctx, x.placeRequest(b.Session, b.Issued, session.OpenMove, nil), b.Engine, targets)
-		if err != nil {
-			return b, page.NoEngine
-		}
+	engine, err := x.d.balancer.ChooseMove(ctx, x.placeRequest(b.Session, b.Issued, session.OpenMove, nil), b.Engine, targets)
+	if err != nil {
+		return b, false
+	}
 
+	to, pr := x.d.moves.Do(b, x.d.cfg.Now(), false, func() (balancer.Binding, *page.Problem) {
 		x.session, x.engine = b.Session, b.Engine
 		x.d.recordMove(session.Ending{Party: *x.party(), What: session.EndedByMove, Why: ending.EngineOverloaded}, engine, why)
 
@@ -128,7 +128,7 @@ func (x *exchange) moveAmong(
 		to.Left, to.MovedFrom = session.Move{From: b.Engine, Why: why}, x.d.nodeName(b.Engine.Node())
 		return to, nil
 	})
-	if pr != nil {
+	if pr != nil { // Another request has just failed to move the session.
 		return b, false
 	}
 	return to, true
@@ -171,9 +171,13 @@ func (x *exchange) askRelief(ctx context.Context, routes []peer.EngineID, q reli
 	responses, errs := make([]reliefResponse, len(routes)), make([]error, len(routes))
 	var calls sync.WaitGroup
 	for i, route := range routes {
-		if node := route.Node(); node == x.d.cfg.Self {
+		switch node := route.Node(); {
+		case node == x.d.cfg.Self:
 			calls.Go(func() { responses[i], errs[i] = x.d.serveRelief(q) })
-		} else if !x.d.peers.Avoids(x.dir, node) {
+		case x.d.peers.IsLost(x.dir, node): // Its pages have ended.
+		case x.d.peers.Avoids(x.dir, node): // It may still serve another door, and a call would only delay the page.
+			errs[i] = errors.New("the route does not respond")
+		default:
 			calls.Go(func() { errs[i] = x.d.peers.Call(ctx, node, reliefPath, q, &responses[i]) })
 		}
 	}

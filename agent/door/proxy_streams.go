@@ -63,7 +63,6 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	if g.d = d; p.handOver != nil {
 		p.handOver(g)
 	}
-	observer, scriptEnded := g.observe(p.req.Path)
 	patience := t.HeadTimeout
 	// The kernel drops a silent connection after a minute or after patience, whichever is longer. That must not happen during the
 	// hold.
@@ -74,22 +73,22 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	g.enter()
 	d.tunnels.Start(tunnel.Config{
 		Client: cc, Server: resp.Conn, ClientBuffered: early, ServerBuffered: slices.Clone(resp.Buffered),
-		Ping: ping, IdleTimeout: t.WebSocketIdle, WarnBefore: t.WebSocketIdleWarning, Warn: g.warn, End: g.leave, Observer: observer,
-		Patience: patience, Resumable: g.resumable, ScriptEnded: scriptEnded,
+		Ping: ping, IdleTimeout: t.WebSocketIdle, WarnBefore: t.WebSocketIdleWarning, Warn: g.warn, End: g.leave,
+		Observer: g.observe(p.req.Path), Patience: patience, Resumable: g.resumable,
 	}, func(w *tunnel.Tunnel) { g.open(w, node) })
 	return nil
 }
 
 // observe returns what measures the waits on a WebSocket with this path. Only the engine's own agent does.
-func (ws *proxiedWebSocket) observe(path []byte) (_ tunnel.Observer, scriptEnded func(int64)) {
+func (ws *proxiedWebSocket) observe(path []byte) tunnel.Observer {
 	switch {
 	case ws.lease == nil:
-		return nil, nil
+		return nil
 	case bytes.HasSuffix(path, []byte("/_stcore/stream")): // It is Streamlit, with any prefix, or as a deployed app.
 		ws.scripts = &session.Scripts{Engine: ws.lease.Engine}
-		return ws.scripts, ws.scripts.Finished
+		return ws.scripts
 	}
-	return ws.lease.Engine, nil
+	return ws.lease.Engine
 }
 
 // enter counts the WebSocket as active.

@@ -15,7 +15,7 @@ const overloadedFrom = 700
 // better. It returns no engine if the user should stay. The machines' CPU use is ignored, because it may not slow down an engine at all.
 func Relief(from peer.Usage, others []Candidate) (why Reason, targets []peer.EngineID) {
 	isFailing := from.Failures == peer.FailuresConfirmed
-	if !isFailing && !from.Saturated && from.Sustained < overloadedFrom {
+	if !isFailing && !from.Saturated && sustainedLoad(from) < overloadedFrom {
 		return "", nil
 	}
 
@@ -24,7 +24,7 @@ func Relief(from peer.Usage, others []Candidate) (why Reason, targets []peer.Eng
 		isSound := to.Measured() && !to.Saturated && to.Failures == peer.FailuresNone
 
 		// Busy shows the users who have just moved there, which keeps the next ones from following them all.
-		isLighter := 4*max(to.Sustained, to.Busy) <= 3*from.Sustained
+		isLighter := 4*max(sustainedLoad(to), to.Busy) <= 3*sustainedLoad(from)
 		if isSound && (isLighter || isFailing || from.Saturated) {
 			targets = append(targets, others[i].Engine)
 		}
@@ -35,3 +35,6 @@ func Relief(from peer.Usage, others []Candidate) (why Reason, targets []peer.Eng
 	}
 	return Overloaded, targets
 }
+
+// sustainedLoad is in permille. A wait of more than two seconds shows only in the queue until it ends, so three of them count as a full engine.
+func sustainedLoad(u peer.Usage) int { return max(u.Sustained, min(u.Queue/3, 1000)) }

@@ -12,6 +12,9 @@ func TestReloadLeavesOnlyForAClearlyBetterEngine(t *testing.T) {
 	}
 	saturated, failing, suspected, hotMachine := busy(0, 0), busy(0, 0), busy(0, 0), busy(0, 0)
 	saturated.Saturated, failing.Failures, suspected.Failures, hotMachine.Pressure = true, peer.FailuresConfirmed, peer.FailuresSuspected, 1000
+	queue := func(waiting int) peer.Usage {
+		return peer.Usage{Signal: peer.SignalRequests, Work: peer.Work{Queue: 1000 * waiting}}
+	}
 
 	for name, c := range map[string]struct {
 		from, to peer.Usage
@@ -26,6 +29,9 @@ func TestReloadLeavesOnlyForAClearlyBetterEngine(t *testing.T) {
 		"the other may be failing":    {busy(1000, 1000), suspected, ""},
 		"its machine is busy":         {hotMachine, busy(0, 0), ""},
 		"the other's machine is busy": {busy(1000, 1000), hotMachine, Overloaded},
+		"three users wait for long":   {queue(3), queue(2), Overloaded},
+		"two do":                      {queue(2), queue(0), ""},
+		"three do on both":            {queue(9), queue(3), ""},
 		"saturated":                   {saturated, busy(900, 900), Overloaded},
 		"both are saturated":          {saturated, saturated, ""},
 		"failing":                     {failing, busy(900, 900), Failing},

@@ -28,8 +28,11 @@ type Fault uint16
 const (
 	FaultNoResponse Fault = iota + 1 // the engine closed the connection, timed out, or did not speak HTTP
 	FaultCut                         // the engine broke off its response
-	FaultAbandoned                   // the user gave up waiting
+	FaultAbandoned                   // the user gave up waiting for a page
 	FaultDeadPage                    // the engine closed a page's WebSocket as the page started
+	// FaultAbandonedData means that a client gave up waiting for data, which may have been a long poll. It is Commonest only if there are hardly
+	// any other faults.
+	FaultAbandonedData
 )
 
 // NewOutcomes returns the totals with the worst of the given clients.

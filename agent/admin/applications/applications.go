@@ -80,6 +80,8 @@ func (d Deps) Status(_ *rest.Call, v fsm.View) (out api.List[api.ApplicationStat
 					sum.Healthy++
 				case api.ConditionFailing:
 					sum.Failing++
+				case api.ConditionBusy:
+					sum.Busy++
 				}
 			}
 			counts[name] = sum

@@ -67,6 +67,8 @@ func (v *view) applicationState(a api.ApplicationSpec, st api.ApplicationStatus)
 		return cell{Text: v.T("unused")}
 	case st.Failing > 0:
 		return cell{Badge: badge{"warn", "warn", v.T("%d of %d failing", st.Failing, st.Engines)}}
+	case st.Healthy == 0 && st.Busy > 0:
+		return cell{Badge: badge{"warn", "warn", v.T("busy")}}
 	case st.Healthy == 0:
 		return cell{Badge: badge{"warn", "warn", v.T("unavailable")}}
 	}

@@ -277,6 +277,11 @@ func engines(f Facts) []api.Line {
 			l.Seen += ": " + strings.Join(strings.Fields(e.Err), " ")
 		}
 		next := "check that the engine is running; to repeat the agent's health probe, run: " + e.ProbeCommand
+		if e.IsBusy {
+			l.Seen = api.ConditionBusy + strings.TrimPrefix(l.Seen, string(e.Health))
+			next = "find out what keeps it busy, or add engines; to repeat the agent's health probe, run: " + e.ProbeCommand
+		}
+
 		failure := e.Failure
 		if e.IsTripped {
 			failure = "did not respond to several requests in a row"

@@ -230,6 +230,7 @@ type Engine struct {
 	Err          string // error from the last health probe
 	ProbeCommand string // a shell command that repeats the health probe
 	IsTripped    bool   // this node's circuit breaker for the engine is not closed
+	IsBusy       bool   // it is unhealthy only because its probes are late
 	Failure      string // how the engine fails its users, as the end of a sentence; empty if it does not
 
 	Driver      string // the driver that reports the load; empty if none does

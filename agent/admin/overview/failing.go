@@ -48,7 +48,7 @@ func (f failure) String() string {
 		return text + ", most often without a response"
 	case peer.FaultCut:
 		return text + ", most often by breaking off the response"
-	case peer.FaultAbandoned:
+	case peer.FaultAbandoned, peer.FaultAbandonedData:
 		return text + ", most often by taking so long that the user gave up"
 	case peer.FaultDeadPage:
 		return text + ", most often by closing them as the page started"
@@ -114,8 +114,10 @@ func failsUsers(key peer.EngineID, engines map[peer.EngineID]peer.Outcomes) bool
 		return false
 	}
 
-	// No other engine can excuse this, as after a deployment that has broken them all.
-	if failures > mostShare*requests {
+	// No other engine can excuse most requests, as after a deployment that has broken them all. But long polls in a quiet application look
+	// like a deadlock, unless another engine does better.
+	mayBePolls := engines[key].Commonest == peer.FaultAbandonedData
+	if failures > mostShare*requests && !mayBePolls {
 		return true
 	}
 
@@ -127,8 +129,12 @@ func failsUsers(key peer.EngineID, engines map[peer.EngineID]peer.Outcomes) bool
 		}
 	}
 
+	if len(others) == 0 {
+		return !mayBePolls
+	}
+
 	// The best one is the measure, so that two engines which fail do not excuse each other.
-	return len(others) == 0 || failures/requests >= timesOfOthers*slices.Min(others)
+	return failures/requests >= timesOfOthers*slices.Min(others)
 }
 
 // weigh returns the failures and requests without what one or two clients have added: neither counts more failures than the third worst

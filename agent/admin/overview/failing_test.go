@@ -19,6 +19,9 @@ func outcomes(requests int, clients ...int) peer.Outcomes {
 
 func TestEngineIsNamedIfSeveralClientsFailFarMoreOftenThanElsewhere(t *testing.T) {
 	bad, worse, good := outcomes(120, 20, 20, 10, 6), outcomes(91, 20, 20, 10, 6), outcomes(100)
+	polls := outcomes(60, 20, 20, 20)
+	polls.Commonest = peer.FaultAbandonedData
+
 	for name, c := range map[string]struct {
 		engines []peer.Outcomes // the first is judged
 		want    bool
@@ -32,6 +35,9 @@ func TestEngineIsNamedIfSeveralClientsFailFarMoreOftenThanElsewhere(t *testing.T
 		"all fail most requests":           {[]peer.Outcomes{worse, worse}, true},
 		"all fail one user":                {[]peer.Outcomes{outcomes(500, 500), outcomes(500, 500)}, false},
 		"the other fails its two users":    {[]peer.Outcomes{bad, outcomes(40, 20, 20)}, false},
+		"all hold long polls":              {[]peer.Outcomes{polls, polls}, false},
+		"the only one does":                {[]peer.Outcomes{polls}, false},
+		"the other serves its data":        {[]peer.Outcomes{polls, good}, true},
 		"one user":                         {[]peer.Outcomes{outcomes(500, 500), good}, false},
 		"two users":                        {[]peer.Outcomes{outcomes(500, 250, 250), good}, false},
 		"a scanner and two stray failures": {[]peer.Outcomes{outcomes(1010, 1000, 1, 1), good}, false},

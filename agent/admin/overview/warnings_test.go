@@ -103,8 +103,9 @@ func TestWarningMetricHasLimitedSeriesAndIsZeroForSilencedWarnings(t *testing.T)
 }
 
 func TestWarningOfAHungEngineSaysHowToFreeItsUsers(t *testing.T) {
-	n := api.Node{Name: "n1", Engines: []api.Engine{{Name: "e", Health: peer.Unhealthy}}}
-	got := new(State).engineWarnings(n, peer.Load{Engines: []peer.EngineLoad{{Name: "e", Health: peer.Unhealthy, Busy: true}}})
+	n := api.Node{Name: "n1", Engines: []api.Engine{{ID: "1/e", Name: "e", Health: peer.Unhealthy, Busy: true}}}
+	spare := api.Node{Engines: []api.Engine{{ID: "2/e", Health: peer.Healthy, NodeState: peer.StateActive}}}
+	got := stateOfNodes(n, spare).engineWarnings(n, peer.Load{Engines: []peer.EngineLoad{{Name: "e", Health: peer.Unhealthy, Busy: true}}})
 	if want := "usher node drain n1 --engine e --move"; len(got) != 1 || !strings.Contains(got[0].Next, want) {
 		t.Errorf("the warnings are %+v, want one that advises %s", got, want)
 	}

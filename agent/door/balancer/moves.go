@@ -74,8 +74,17 @@ func (ms *Moves) Follow(b Binding, lost func(peer.EngineID) bool) Binding {
 	}
 }
 
-// Any reports whether this door has recently moved any session.
-func (ms *Moves) Any() bool { return ms.size.Load() > 0 }
+// Concern reports whether Follow or Confirm would have an effect for b. It takes no lock unless this door has recently moved a session.
+func (ms *Moves) Concern(b Binding) bool {
+	if ms.size.Load() == 0 {
+		return false
+	}
+
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	arrival := ms.ends[keyOf(b)]
+	return ms.m[keyOf(b)] != nil || arrival != nil && !arrival.learned
+}
 
 // Confirm records that the browser has sent the cookie for b.
 func (ms *Moves) Confirm(b Binding) {

@@ -22,38 +22,37 @@ func (e *LocalEngine) Replied(previous, asked, now int64) {
 type Scripts struct {
 	Engine *LocalEngine
 
-	asked int64 // when the user sent the message whose script is running; 0 if none is
-	began int64 // when the meter began to count that script; 0 if it does not
+	asked int64 // when the user sent the latest message; 0 if a script has finished since
+	began int64 // when the meter began to count the running script; 0 if it counts none
 
-	// haveEnds is false until a script has finished. A page's script may loop forever, and compression hides the end of any.
+	// haveEnds is false until a script has finished, because a page's script may loop forever.
 	haveEnds bool
 }
 
 // Replied implements tunnel.Observer.
-func (s *Scripts) Replied(previous, asked, now int64) {
-	work := &s.Engine.Work
-	work.noteResponse()
-	work.Resumed(time.Duration(asked - previous))
-
-	// Counting at once shows the load while the user waits, and not only afterward.
-	s.Stop(now)
+func (s *Scripts) Replied(previous, asked, _ int64) {
+	s.Engine.Work.noteResponse()
+	s.Engine.Work.Resumed(time.Duration(asked - previous))
 	s.asked = asked
-	if s.haveEnds {
+}
+
+// Started implements tunnel.ScriptObserver. Counting from here shows the load while the user waits, and not only afterward.
+func (s *Scripts) Started(now int64) {
+	if s.haveEnds && s.began == 0 {
 		s.began = now
-		work.Begin(now)
+		s.Engine.Work.Begin(now)
 	}
 }
 
-// Finished is called when a script has finished.
+// Finished implements tunnel.ScriptObserver.
 func (s *Scripts) Finished(now int64) {
-	if s.asked == 0 {
-		return
+	if s.asked != 0 {
+		s.Engine.Recent.Messages.Record(time.Duration(now - s.asked))
 	}
-
-	s.Engine.Recent.Messages.Record(time.Duration(now - s.asked))
-	if !s.haveEnds {
+	if s.asked != 0 && s.began == 0 {
 		s.Engine.Work.Waited(s.asked, now)
 	}
+
 	s.haveEnds = true
 	s.Stop(now)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func TestStreamlitsLoadShowsWhileItsUserWaitsUnlessItsScriptsNeverEnd(t *testing.T) {
-	// Each letter takes a second: c is a click, f the end of a script, x the end of the WebSocket, and . nothing.
+	// Each letter takes a second: c is a click, m a message that starts no script, f the end of a script, x the end of the WebSocket, and . nothing.
 	for script, want := range map[string]struct {
 		isBusy  bool
 		longest time.Duration
@@ -19,6 +19,7 @@ func TestStreamlitsLoadShowsWhileItsUserWaitsUnlessItsScriptsNeverEnd(t *testing
 		"cf.c.......f":     {true, 8 * time.Second},
 		"cf.c...f........": {false, 4 * time.Second},
 		"cf.c............": {false, time.Second},
+		"cf........m...x":  {false, time.Second},
 		"c..c..c..c..x":    {false, 0},
 	} {
 		s := Scripts{Engine: new(LocalEngine)}
@@ -29,6 +30,9 @@ func TestStreamlitsLoadShowsWhileItsUserWaitsUnlessItsScriptsNeverEnd(t *testing
 		for _, step := range script {
 			switch step {
 			case 'c':
+				s.Replied(now, now, now)
+				s.Started(now)
+			case 'm':
 				s.Replied(now, now, now)
 			case 'f':
 				s.Finished(now)

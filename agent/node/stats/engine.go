@@ -15,9 +15,10 @@ type Engine struct {
 
 // Tick moves the period forward. It must be called every few seconds.
 func (e *Engine) Tick(now time.Time) {
-	e.Requests.Tick(now)
-	e.Sockets.Tick(now)
-	e.Messages.Tick(now)
+	served := e.Requests.successes() + e.Sockets.successes() + e.Messages.successes()
+	e.Requests.tick(now, served)
+	e.Sockets.tick(now, served)
+	e.Messages.tick(now, served)
 }
 
 // Count returns the sum of the period.

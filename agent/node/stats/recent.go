@@ -115,12 +115,15 @@ func (r *Recent) addFailure(f Failure) {
 }
 
 // Tick moves the period forward. It must be called every few seconds.
-func (r *Recent) Tick(now time.Time) {
+func (r *Recent) Tick(now time.Time) { r.tick(now, r.successes()) }
+
+func (r *Recent) successes() uint64 { return r.answers.Times().Total() - r.failures.Load() }
+
+// tick is Tick with the number of all that the engine has served, which need not have been counted here.
+func (r *Recent) tick(now time.Time, served uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-
 	is := r.total()
-	served := is.Answers.Total() - is.Failures
 
 	// An engine that serves nothing because no one asks is not stuck.
 	if served != r.served {
@@ -185,6 +188,11 @@ func (r *Recent) Outcomes() peer.Outcomes {
 
 	count := r.count()
 	out := peer.NewOutcomes(asInt(count.Answers.Total())-waits, asInt(count.Failures)-waits, byClient)
+
+	// These may be polls, which must not hide the failures that are certain.
+	if out.Failures-byFault[peer.FaultAbandonedData] >= len(out.Worst) {
+		delete(byFault, peer.FaultAbandonedData)
+	}
 	out.Commonest, _ = peer.MostFrequent(byFault)
 	return out
 }

@@ -3,6 +3,8 @@ package stats
 import (
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func TestResponseTimeIsNeverEstimatedAboveTheSlowestRequest(t *testing.T) {
@@ -77,5 +79,36 @@ func TestRecordingAllocatesNothingForAKnownClient(t *testing.T) {
 	var r Recent
 	if n := testing.AllocsPerRun(100, func() { r.Record(time.Second); r.RecordFailure(Failure{Took: time.Second, Client: 1, Path: 2}) }); n > 0 {
 		t.Errorf("%v allocations, want none", n)
+	}
+}
+
+func TestAbandonedDataCountsOnlyWhileNothingIsServedAndHidesNoOtherFault(t *testing.T) {
+	var e Engine
+	now := time.Now()
+	poll := func(each func()) {
+		for range 8 {
+			each()
+			now = now.Add(15 * time.Second)
+			e.Requests.RecordAbandoned(Failure{Took: LongWait, Path: 1, Fault: peer.FaultAbandonedData})
+			e.Tick(now)
+		}
+	}
+
+	poll(func() { e.Messages.Record(time.Millisecond) })
+	if got := e.Requests.Outcomes(); got.Failures != 0 {
+		t.Errorf("while a WebSocket works, the outcomes are %+v, want no failures", got)
+	}
+
+	poll(func() {})
+	poll(func() {})
+	if got := e.Requests.Outcomes(); got.Failures < 8 || got.Commonest != peer.FaultAbandonedData {
+		t.Errorf("while nothing works, the outcomes are %+v, want abandoned data", got)
+	}
+
+	for range 3 {
+		e.Requests.RecordFailure(Failure{Took: LongWait, Path: 2, Fault: peer.FaultAbandoned})
+	}
+	if got := e.Requests.Outcomes(); got.Commonest != peer.FaultAbandoned {
+		t.Errorf("after three pages have failed too, the outcomes are %+v, want those as the commonest", got)
 	}
 }

@@ -60,18 +60,6 @@ func (s *frameScanner) nearlyEmpty() bool {
 	return s.got == 1 || s.second&^maskBit <= longest // After the first byte, the length is not known yet.
 }
 
-// endsScript reports whether the frame that has just ended with the bytes of tail is Streamlit's script_finished. That is a short,
-// uncompressed message whose last field has the number 6.
-func (s *frameScanner) endsScript(tail []byte) bool {
-	const longest, tag, lastStatus, runsAgain = 64, 6 << 3, 3, 2
-	if s.first != finBit|opBinary || s.second > longest || len(tail) < 2 {
-		return false
-	}
-
-	field, status := tail[len(tail)-2], tail[len(tail)-1]
-	return field == tag && status <= lastStatus && status != runsAgain
-}
-
 // scan consumes bytes from p up to the next event and returns their number. masked says whether frames must be masked: a client's
 // must be, and a server's must not (RFC 6455 5.1).
 func (s *frameScanner) scan(p []byte, masked bool) (n int, ev frameEvent, err error) {

@@ -14,9 +14,10 @@ const (
 
 // Hangup describes how a server has ended a WebSocket that both the client and the tunnel wanted to keep.
 type Hangup struct {
-	Code   uint16        // the close code, which is never 0
-	Frames int64         // how many the client had sent
-	After  time.Duration // since the client's last message, or since the start
+	Code    uint16        // the close code, which is never 0
+	Frames  int64         // how many the client had sent
+	Replies int64         // how many frames the server had sent
+	After   time.Duration // since the client's last message, or since the start
 }
 
 // Hangup returns how the server has ended the WebSocket, or false if it has not, or was not the first to do so.
@@ -35,7 +36,8 @@ func (t *Tunnel) ClientClosed() bool { return t.up.sawClose.Load() }
 // react to.
 func (t *Tunnel) noteHangup(code uint16) {
 	after := time.Duration(t.now().UnixNano() - t.user.Load())
-	t.hangup.CompareAndSwap(nil, &Hangup{Code: code, Frames: t.counters.FramesToServer.Load(), After: after})
+	sent := t.Stats()
+	t.hangup.CompareAndSwap(nil, &Hangup{Code: code, Frames: sent.FramesToServer, Replies: sent.FramesToClient, After: after})
 }
 
 // excuseServer records that the client or the tunnel ends the WebSocket, unless it is already ending. This must precede anything that

@@ -104,8 +104,8 @@ func (l *lane) noteFrame(tail []byte, now int64) {
 		t.excuseServer()
 	case closes:
 		t.noteHangup(l.scan.closeCode(tail))
-	case !l.fromClient && t.scriptEnded != nil && l.scan.endsScript(tail):
-		t.scriptEnded(now)
+	case !l.fromClient && t.scripts != nil:
+		l.scan.noteScript(tail, t.scripts, now)
 	}
 }
 

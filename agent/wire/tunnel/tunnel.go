@@ -45,10 +45,8 @@ type Config struct {
 	// after an orderly close or an acknowledged Shutdown. Otherwise it is ErrIdle, ErrGrace, ErrClosed, a *FrameError or
 	// a socket error.
 	End func(Stats, error)
-	// Observer, if set, receives the engine's response times.
+	// Observer, if set, receives the engine's response times. It may be a ScriptObserver.
 	Observer Observer
-	// ScriptEnded, if set, is called like Observer whenever the server, which must be Streamlit, reports that a script has finished.
-	ScriptEnded func(now int64)
 }
 
 // Observer follows the messages of tunnels. Many tunnels may call it concurrently, and it must not block.
@@ -74,6 +72,7 @@ type Tunnel struct {
 	end       func(Stats, error)
 	warn      func()
 	observer  Observer
+	scripts   ScriptObserver // observer, if it is one
 	counters  counters
 	up, down  lane // to the server, to the client
 	lifecycle lifecycle
@@ -87,8 +86,7 @@ type Tunnel struct {
 	requestAt    atomic.Int64 // time of the client's latest message if it has no reply yet; otherwise 0
 	replied      int64        // time of the last reply; only the lane to the client uses it
 
-	scriptEnded func(now int64)
-	hangup      atomic.Pointer[Hangup] // nil until the WebSocket begins to end; the zero value if that was not the server's doing
+	hangup atomic.Pointer[Hangup] // nil until the WebSocket begins to end; the zero value if that was not the server's doing
 
 	mu       sync.Mutex
 	shutdown *closing // arguments of the first call of Shutdown
@@ -111,7 +109,7 @@ type closing struct {
 
 func newTunnel(cfg *Config, now func() time.Time) *Tunnel {
 	t := &Tunnel{now: now, end: cfg.End, observer: cfg.Observer, resumable: cfg.Resumable, lifecycle: newLifecycle(cfg)}
-	t.scriptEnded = cfg.ScriptEnded
+	t.scripts, _ = cfg.Observer.(ScriptObserver)
 	t.server = transport.SocketOf(cfg.Server)
 	t.up = lane{t: t, fromClient: true}
 	t.down = lane{t: t}

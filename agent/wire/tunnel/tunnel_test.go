@@ -587,29 +587,3 @@ func TestHeartbeatsOfAResumablePageAreNeitherActivityNorReplies(t *testing.T) {
 		}
 	})
 }
-
-func TestEndOfStreamlitsScriptIsRecognized(t *testing.T) {
-	finished := func(status byte) []byte { return frame(false, 0x82, []byte{0x12, 0, 0x30, status}) }
-	for name, c := range map[string]struct {
-		message []byte
-		want    bool
-	}{
-		"success":           {finished(0), true},
-		"a syntax error":    {finished(1), true},
-		"it runs again":     {finished(2), false},
-		"a fragment":        {finished(3), true},
-		"an unknown status": {finished(4), false},
-		"another message":   {frame(false, 0x82, []byte("new session")), false},
-		"a long message":    {frame(false, 0x82, append(make([]byte, 63), 0x30, 0)), false},
-		"a compressed one":  {frame(false, 0xc2, []byte{0x30, 0}), false},
-	} {
-		ends := make(chan int64, 2)
-		inMemory(t, Config{ScriptEnded: func(now int64) { ends <- now }}, func(r *memoryTunnel) {
-			r.send(r.engine, c.message)
-			r.expect(r.browser, c.message)
-		})
-		if got := len(ends) == 1; got != c.want {
-			t.Errorf("%s: %d ends are reported, want one: %v", name, len(ends), c.want)
-		}
-	}
-}

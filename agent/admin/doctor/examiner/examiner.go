@@ -122,7 +122,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	f.Engines, f.Versions, f.License = engineFacts(engines), versionsOf(v), e.License(v, f.Now)
 	for i, en := range engines {
 		f.Engines[i].IsTripped = e.Circuit(en.Name()).State != circuit.Closed
-		f.Engines[i].Failure = e.Failure(en.Name())
+		f.Engines[i].Failure, f.Engines[i].IsBusy = e.Failure(en.Name()), en.Busy()
 		all.Go(func() { f.Engines[i].API, f.Engines[i].APIErr = en.CheckDriver(local) })
 	}
 	all.Go(func() { f.Libraries = e.machine.Libraries(local, e.localReplicas(v)) })

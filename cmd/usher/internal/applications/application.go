@@ -294,6 +294,8 @@ func applicationState(a api.Application, statuses map[string]api.ApplicationStat
 		return "no engine"
 	case s.Failing > 0:
 		return fmt.Sprintf("%d of %d failing", s.Failing, s.Engines)
+	case s.Healthy == 0 && s.Busy > 0:
+		return api.ConditionBusy
 	case isKnown && s.Healthy == 0:
 		return "no healthy engine"
 	}

@@ -1,7 +1,6 @@
 package door
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -31,12 +30,12 @@ import (
 // pageCloseWait is how long the second reload waits for the old page's WebSocket to close.
 const pageCloseWait = 500 * time.Millisecond
 
-// relieve moves the session of a page load away from an overloaded or failing engine, if it has nothing open. It returns where the
-// request must go, or true if it has responded with the short page instead. Whatever goes wrong, the session only stays.
-func (x *exchange) relieve(ctx context.Context, b balancer.Binding) (to balancer.Binding, hasResponded bool) {
+// relieve moves the session of a page load away from an overloaded or failing engine, if it has nothing open. It returns true if it
+// has responded with the short page instead. Whatever goes wrong, the session only stays.
+func (x *exchange) relieve(ctx context.Context, b balancer.Binding) (hasResponded bool) {
 	why, targets := x.reliefFor(b)
 	if len(targets) == 0 {
-		return b, false
+		return false
 	}
 
 	// More than one thing is open, so one of them is not the page that is being reloaded.
@@ -44,7 +43,7 @@ func (x *exchange) relieve(ctx context.Context, b balancer.Binding) (to balancer
 	routes := x.directory().Routes.All(b.Engine)
 	found := x.askRelief(ctx, routes, q, reliefCount)
 	if !found.IsHere || found.Open > 1 {
-		return b, false
+		return false
 	}
 
 	// A download or a form must never get the short page, and without TLS, only the header of a reload tells them apart. One node gives
@@ -56,20 +55,25 @@ func (x *exchange) relieve(ctx context.Context, b balancer.Binding) (to balancer
 	owner := cmp.Or(x.directory().Routes.Owner(q.Engine), b.Engine)
 	switch turn := x.askRelief(ctx, []peer.EngineID{owner}, q, step).Turn; {
 	case turn == session.NoTurn:
-		return b, false
+		return false
 	case turn == session.FirstTurn && found.Open > 0:
 		x.sendReloadPage()
-		return b, true
+		return true
 	}
 
-	if found = x.askRelief(ctx, routes, q, reliefAwait); !found.IsHere || found.Open > 0 {
-		return b, false
+	found = x.askRelief(ctx, routes, q, reliefAwait)
+	if !found.IsHere || found.Open > 0 {
+		return false
 	}
-	to, hasMoved := x.moveAmong(ctx, b, targets, why)
-	if hasMoved {
-		x.askRelief(context.WithoutCancel(ctx), routes, q, reliefLetGo)
+
+	engine, err := x.d.balancer.ChooseMove(ctx, x.placeRequest(b.Session, b.Issued, session.OpenMove, nil), b.Engine, targets)
+	if err != nil {
+		return false
 	}
-	return to, false
+
+	x.askRelief(context.WithoutCancel(ctx), routes, q, reliefLetGo)
+	x.moveTo(b, engine, why)
+	return false
 }
 
 // reliefFor returns why the session should leave its engine with this request, and where it may go.
@@ -94,7 +98,7 @@ func (r *request) mayBeRelieved() bool { return r.set.Session.ReloadsMove && r.l
 // isReload reports whether the user has asked for the page that the tab already shows.
 func (r *request) isReload() bool {
 	control, _ := r.Get("cache-control")
-	return bytes.Equal(control, []byte("max-age=0")) || bytes.Equal(control, []byte("no-cache"))
+	return string(control) == "max-age=0" || string(control) == "no-cache"
 }
 
 // sendReloadPage sends a page that only reloads itself, which keeps the address, its fragment and the history.
@@ -110,28 +114,18 @@ func (x *exchange) sendReloadPage() {
 	x.reply.send(http.StatusOK, page.ContentType, x.reply.pages.HTML(p))
 }
 
-// moveAmong moves the session to the best of the targets that takes it. If none does, it returns b and false.
-func (x *exchange) moveAmong(
-	ctx context.Context, b balancer.Binding, targets []peer.EngineID, why placement.Reason,
-) (balancer.Binding, bool) {
-	engine, err := x.d.balancer.ChooseMove(ctx, x.placeRequest(b.Session, b.Issued, session.OpenMove, nil), b.Engine, targets)
-	if err != nil {
-		return b, false
-	}
+// moveTo records a move, which this request and the session's others at this door then follow.
+func (x *exchange) moveTo(b balancer.Binding, engine peer.EngineID, why placement.Reason) {
+	to := b
+	to.Engine, to.Open, to.Moves = engine, session.OpenMove, b.Moves+1
+	to.Left, to.MovedFrom = session.Move{From: b.Engine, Why: why}, x.d.nodeName(b.Engine.Node())
 
-	to, pr := x.d.moves.Do(b, x.d.cfg.Now(), false, func() (balancer.Binding, *page.Problem) {
+	// If another request is already moving the session, that one decides.
+	_, _ = x.d.moves.Do(b, x.d.cfg.Now(), false, func() (balancer.Binding, *page.Problem) {
 		x.session, x.engine = b.Session, b.Engine
 		x.d.recordMove(session.Ending{Party: *x.party(), What: session.EndedByMove, Why: ending.EngineOverloaded}, engine, why)
-
-		to := b
-		to.Engine, to.Open, to.Moves = engine, session.OpenMove, b.Moves+1
-		to.Left, to.MovedFrom = session.Move{From: b.Engine, Why: why}, x.d.nodeName(b.Engine.Node())
 		return to, nil
 	})
-	if pr != nil { // Another request has just failed to move the session.
-		return b, false
-	}
-	return to, true
 }
 
 // reliefPath is the control call with which a user's door learns from the session's owners whether it may move.

@@ -28,11 +28,8 @@ func (x *exchange) forward(f *session.Failure) {
 	}
 
 	b, pr := x.bind(ctx)
-	if f == nil && pr == nil {
-		var hasResponded bool
-		if b, hasResponded = x.relieve(ctx, b); hasResponded {
-			return
-		}
+	if f == nil && pr == nil && x.relieve(ctx, b) {
+		return
 	}
 
 	if f == nil || pr != nil {

@@ -15,7 +15,8 @@ const overloadedFrom = 700
 // better. It returns no engine if the user should stay. The machines' CPU use is ignored, because it may not slow down an engine at all.
 func Relief(from peer.Usage, others []Candidate) (why Reason, targets []peer.EngineID) {
 	isFailing := from.Failures == peer.FailuresConfirmed
-	if !isFailing && !from.Saturated && sustainedLoad(from) < overloadedFrom {
+	isUnfit := isFailing || from.Saturated
+	if !isUnfit && sustainedLoad(from) < overloadedFrom {
 		return "", nil
 	}
 
@@ -25,7 +26,7 @@ func Relief(from peer.Usage, others []Candidate) (why Reason, targets []peer.Eng
 
 		// Busy shows the users who have just moved there, which keeps the next ones from following them all.
 		isLighter := 4*max(sustainedLoad(to), to.Busy) <= 3*sustainedLoad(from)
-		if isSound && (isLighter || isFailing || from.Saturated) {
+		if isSound && (isLighter || isUnfit) {
 			targets = append(targets, others[i].Engine)
 		}
 	}

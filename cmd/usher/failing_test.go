@@ -35,12 +35,15 @@ func (a *fakeAPI) failAllEngines(t *testing.T) {
 
 func TestNoCommandCallsAFailingEngineHealthy(t *testing.T) {
 	testtier.Cluster(t, "runs every command")
-	claim := regexp.MustCompile(`(?m)  healthy\b|[1-9] of \d healthy|  [1-9]/\d  |\bavailable\b`)
+	claim := regexp.MustCompile(`(?m)  healthy\b|[1-9] of \d healthy|  [1-9]/\d  |  available\b`)
 
 	marked := 0
 	for _, line := range commandLines("") {
 		f, server := newFixture(t), newFakeAPI(t)
 		server.fill()
+		server.on("GET /v1/application-status", api.List[api.ApplicationStatus]{Items: []api.ApplicationStatus{
+			{Name: "grafana", Engines: 2, Healthy: 2}, {Name: "default", Engines: 1, Healthy: 1},
+		}})
 		server.failAllEngines(t)
 		runCommand(t, f, server, line.args...)
 

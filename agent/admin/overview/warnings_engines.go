@@ -38,8 +38,9 @@ func (s State) engineWarnings(n api.Node, load peer.Load) []api.Warning {
 
 		// Only a person can tell a hung engine from one that is computing.
 		ifHung := "; if it is hung, move its users with " + drain + " --move, and activate it again after the repair"
+		isTripped := reported.Tripped || e.Shared && s.Routes().IsTripped(e.Name)
 		switch {
-		case e.Health == peer.Unhealthy && (reported.Tripped || e.Shared && s.Routes().IsTripped(e.Name)):
+		case e.Health == peer.Unhealthy && isTripped:
 			warn(api.WarnEngineUnhealthy, "is unhealthy: it does not respond to requests",
 				"usher engine list shows its errors, and where its circuit is open"+s.ifSpared(e, ifHung))
 		case e.Busy:
@@ -62,7 +63,8 @@ func (s State) engineWarnings(n api.Node, load peer.Load) []api.Warning {
 func (s State) ifSpared(e api.Engine, advice string) string {
 	isSpare := func(other api.Engine) bool {
 		isActive := other.NodeState == peer.StateActive && other.State != peer.StateDraining
-		return other.ID != e.ID && other.Application == e.Application && isActive && other.Condition() == api.ConditionHealthy
+		isSibling := other.ID != e.ID && other.Application == e.Application
+		return isSibling && isActive && other.Condition() == api.ConditionHealthy
 	}
 	if slices.ContainsFunc(s.Nodes(), func(n api.Node) bool { return slices.ContainsFunc(n.Engines, isSpare) }) {
 		return advice

@@ -35,7 +35,7 @@ type Recent struct {
 	expired int            // the number of marks before those
 	origins map[origin]int // of the period's failures
 
-	served  uint64    // the requests without a failure, at the last Tick
+	served  uint64    // the requests without a failure, at the last tick
 	wellAt  time.Time // when that last rose, or the period had no failure
 	isStuck bool
 
@@ -114,12 +114,9 @@ func (r *Recent) addFailure(f Failure) {
 	}
 }
 
-// Tick moves the period forward. It must be called every few seconds.
-func (r *Recent) Tick(now time.Time) { r.tick(now, r.successes()) }
-
 func (r *Recent) successes() uint64 { return r.answers.Times().Total() - r.failures.Load() }
 
-// tick is Tick with the number of all that the engine has served, which need not have been counted here.
+// tick moves the period forward. served counts all that the engine has served, which need not have been counted here.
 func (r *Recent) tick(now time.Time, served uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,7 +13,7 @@ func TestResponseTimeIsNeverEstimatedAboveTheSlowestRequest(t *testing.T) {
 	} {
 		var r Recent
 		r.Record(took)
-		r.Tick(time.Now())
+		r.tick(time.Now(), r.successes())
 		if got := Responses(r.Count()).P95.D(); got != want {
 			t.Errorf("after a request of %s, P95 is %s, want %s", took, got, want)
 		}
@@ -26,7 +26,7 @@ func TestSlowReportIsLeftOutUnlessTheEngineServesNothing(t *testing.T) {
 	now := time.Now()
 	pass := func(d time.Duration) {
 		for end := now.Add(d); now.Before(end); now = now.Add(time.Second) {
-			r.Tick(now)
+			r.tick(now, r.successes())
 		}
 	}
 	expect := func(when string, want int) {
@@ -62,13 +62,13 @@ func TestSlowReportIsLeftOutAfterAQuietHour(t *testing.T) {
 	r.Record(time.Millisecond)
 	for range 3600 {
 		now = now.Add(time.Second)
-		r.Tick(now)
+		r.tick(now, r.successes())
 	}
 
 	for client := range uint16(9) {
 		r.RecordFailure(Failure{Took: LongWait, Client: client, Path: 1})
 		now = now.Add(5 * time.Second)
-		r.Tick(now)
+		r.tick(now, r.successes())
 	}
 	if got := r.Outcomes(); got.Failures != 0 {
 		t.Errorf("the outcomes are %+v, want no failures", got)

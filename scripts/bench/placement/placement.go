@@ -3,7 +3,7 @@
 // Package placement measures how long identical users wait behind usher and behind HAProxy.
 //
 // Each scenario, seed and balancer has its own proxies and its own engines. The engines sleep instead of
-// computing, so many of these deployments can run at once without affecting each other. They are either four mocks
+// computing, so these deployments can run together without affecting each other. They are either four mocks
 // in this process, or three real servers of Streamlit or Shiny, for which the files named real*.go have the code.
 package placement
 

@@ -285,12 +285,12 @@ func applicationStatuses(c *command.Call) map[string]api.ApplicationStatus {
 
 func applicationState(a api.Application, statuses map[string]api.ApplicationStatus) string {
 	s, isKnown := statuses[a.Name]
-	hasNoEngine := isKnown && s.Engines == 0 || len(a.EngineIDs) == 0 && a.Name != fsm.DefaultApplication
+	selectsNone := len(a.EngineIDs) == 0 && a.Name != fsm.DefaultApplication
 
 	switch {
 	case a.Maintenance != "":
 		return "maintenance"
-	case hasNoEngine:
+	case selectsNone, isKnown && s.Engines == 0:
 		return "no engine"
 	case s.Failing > 0:
 		return fmt.Sprintf("%d of %d failing", s.Failing, s.Engines)

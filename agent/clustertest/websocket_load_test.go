@@ -245,7 +245,7 @@ func TestReloadStaysUnlessTheSettingsPlaceUsersByLoadAgain(t *testing.T) {
 func TestEngineWhosePagesDieIsNamed(t *testing.T) {
 	t.Parallel()
 	withPreset(t, "shiny", nil, func(c *loadCluster) {
-		users := c.usersOnFirst(5)
+		users := c.usersOnFirst(6) // one more than needed, because two may have the same hash
 		c.first.closesWith.Store(int64(websocket.StatusGoingAway))
 		start := func(b browser) {
 			for range 12 {
@@ -268,7 +268,7 @@ func TestEngineWhosePagesDieIsNamed(t *testing.T) {
 			start(b)
 		}
 		time.Sleep(5 * time.Second)
-		want := fmt.Sprintf("(%s) passes its health probe, but has failed 10 of 10 WebSockets", c.first.addr())
+		want := fmt.Sprintf("(%s) passes its health probe, but has failed 11 of 11 WebSockets", c.first.addr())
 		for _, n := range c.Up() {
 			if all := fmt.Sprint(statusAt(c.T, n).Warnings); !c.firstAt(n).Failing || !strings.Contains(all, want) {
 				c.T.Errorf("%s lists the engine as %s, and warns of %s; want it failing, with %q", n.Name, c.firstAt(n).Condition(), all, want)

@@ -96,7 +96,7 @@ func failingBy(s State, kind string, outcomesOf func(*peer.EngineLoad) peer.Outc
 	return out
 }
 
-// engineAddress returns an engine's host and port as a parenthesis, or "" if no node reports them.
+// engineAddress returns an engine's host and port in parentheses, or "" if no node reports them.
 func (s State) engineAddress(e peer.EngineID) string {
 	for _, route := range s.Routes().All(e) {
 		if reported, _ := s.Peers.Of(route.Node()).Load.Engine(e.Name()); reported.Address != "" {
@@ -114,8 +114,8 @@ func failsUsers(key peer.EngineID, engines map[peer.EngineID]peer.Outcomes) bool
 		return false
 	}
 
-	// No other engine can excuse most requests, as after a deployment that has broken them all. But long polls in a quiet application look
-	// like a deadlock, unless another engine does better.
+	// If most requests fail, no comparison is needed, because a deployment may have broken all engines. Abandoned long polls look the
+	// same in a quiet application, so they still need one.
 	mayBePolls := engines[key].Commonest == peer.FaultAbandonedData
 	if failures > mostShare*requests && !mayBePolls {
 		return true

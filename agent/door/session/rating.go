@@ -21,7 +21,7 @@ func (l *Lease) RateEngine(c Claim, status int) {
 		return
 	}
 
-	// An error leaves no cookie in a scanner, so each of its requests would look like a new user. Its address identifies it instead.
+	// A scanner keeps no cookies, so each of its requests would look like a new user. Its address identifies it instead.
 	refused, cause := IsRefusal(status), clientaddr.Key(c.Client).String()
 	switch {
 	case !refused && c.Document != "" && l.Engine.IsIsolating():

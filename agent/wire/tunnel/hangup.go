@@ -46,7 +46,7 @@ func (t *Tunnel) excuseServer() { t.hangup.CompareAndSwap(nil, new(Hangup)) }
 
 // closeCode returns the code of the server's close frame that has just ended with the bytes of tail.
 func (s *frameScanner) closeCode(tail []byte) uint16 {
-	// The code of a frame that has arrived in pieces is lost, which is rare and accuses no server.
+	// A frame that has arrived in pieces, which is rare, is treated like one without a code.
 	if len(tail) < 2 || len(tail) != int(s.second) {
 		return closeNoStatus
 	}

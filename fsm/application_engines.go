@@ -26,6 +26,9 @@ func (a *Application) Selects(n *Node) bool {
 // LibraryScheme begins the URL of an engine that serves the files of a library, as in library:NAME or library:NAME/FOLDER.
 const LibraryScheme = "library"
 
+// HeaderMayRead404 is the request header with which the user's door lets a library's engine send its page for missing files.
+const HeaderMayRead404 = "X-Forwarded-May-Read-404"
+
 // Library returns the library whose files the application serves, or "". folder is empty or ends in a slash. The proposer has made sure
 // that such an application has no other engine URL. a may be nil.
 func (a *Application) Library() (name, folder string) {

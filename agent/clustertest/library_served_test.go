@@ -15,8 +15,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/text/unicode/norm"
+
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/agent/engine/static"
+	"github.com/ushercluster/usher/agent/library"
+	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // newLibrarySite returns nodes without other engines, whose application wiki serves the folder www of the library site. The first two have
@@ -273,5 +279,71 @@ func TestGrantsProtectAServedFileUnderEachOfItsAddresses(t *testing.T) {
 		serve("library:site")
 		protect("other")
 		expectText(t, "the same grants one folder higher", warningTexts(c.Cluster, api.WarnGrantsBypassed), "application other opens")
+	})
+}
+
+func TestServedFileHasOnlyTheNameThatItsWriterChose(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLibrarySite(t, "wiki.example")
+		get := func(name string) response { return c.user(c.Node(3)).Get((&url.URL{Path: "/" + name}).EscapedPath()) }
+
+		uploaded := []string{"10:30.csv", "Why?.pdf", "aux.html", "Acme Inc./index.html", "con/pay.txt", "cafe\u0301/a:b", "app/.env:prod"}
+		for _, name := range uploaded {
+			c.succeeds(c.Node(1).putFile(t.Context(), "site", "www/"+name, "text of "+name))
+		}
+
+		// A writable folder keeps decomposed accents, which it stores escaped.
+		const decomposed = "re\u0301sume\u0301.txt"
+		c.succeeds(c.Node(1).putFile(t.Context(), "site", folder.EscapeIn("www", decomposed), "text of "+decomposed))
+		time.Sleep(5 * time.Second)
+
+		for _, name := range append(uploaded, decomposed, "caf\u00e9/a:b") {
+			got, want := get(name), "text of "+norm.NFC.String(name)
+			if isServed := norm.NFC.String(got.text) == want; isServed == static.IsHidden(name) {
+				t.Errorf("%q gives %v", name, got)
+			}
+		}
+
+		for _, name := range uploaded {
+			stored := strings.TrimPrefix(library.PathOf("site", "www/"+name), "www/")
+			if got := get(stored); got.status != http.StatusNotFound {
+				t.Errorf("the stored name %s gives %v, want 404", stored, got)
+			}
+		}
+	})
+}
+
+func TestPageForMissingFilesGoesToThoseWhoMayReadIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLibrarySite(t, "wiki.example/docs/")
+		ctx, client, widen := t.Context(), c.Node(1).API(), api.Widen(api.WidenAllow)
+		c.succeeds(c.Node(1).putFile(ctx, "site", "www/404.html", "our own page"))
+		time.Sleep(5 * time.Second)
+
+		want := func(when string, wantsPage bool) {
+			t.Helper()
+			c.Settle()
+			for _, n := range c.Up() {
+				b := c.user(n)
+				b.Get("/docs/Guide/") // With a session, a request may take the fast path.
+
+				for _, got := range []response{b.Get("/docs/Guide/x"), c.user(n).Get("/docs/Guide/x", fsm.HeaderMayRead404, "1")} {
+					if got.status != http.StatusNotFound || (got.text == "our own page") != wantsPage {
+						t.Errorf("%s, a missing file at %s gives %v", when, n.Name, got)
+					}
+				}
+			}
+		}
+		open := func(name, path string) {
+			c.succeeds(client.PutGrant(ctx, name, api.GrantSpec{Application: "wiki", Path: path, To: []string{"anyone"}}, widen))
+		}
+
+		want("without grants", true)
+		open("guide", "/docs/Guide/*")
+		want("with a grant for another folder", false)
+		open("page", "/docs/404.html")
+		want("with a grant for the page", true)
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
@@ -37,11 +38,14 @@ type ApplicationSettings struct {
 
 	DocumentHosts map[string]string // further hosts, each with the path of its only document; see read_ownhost.go
 	IndexFile     string            // if its engine is a library: the file that is also served at its folder's address
+	NotFoundPath  string            // if its engine is a library: the path of the page for missing files, as engines see it
 	RedirectRoot  bool              // / at its hosts redirects to its path, unless another application has the whole host
 
 	prefix string        // prefix of the application's document keys
 	cookie string        // name of its session cookie
 	closed *page.Problem // the error page while the application is in maintenance
+
+	notFound grant.Request // what a request for NotFoundPath asks for
 }
 
 // DocumentKey turns the key by which engines know a document into its cluster-wide key. They differ because two applications may
@@ -133,6 +137,11 @@ func (s *Settings) AddApplications(others []*Settings, owner func(engine string)
 		a.Request = slices.DeleteFunc(a.Request, func(c HeaderChange) bool { return o.assertsIn([]byte(c.name)) })
 		if a.Maintenance != "" {
 			a.closed = problemMaintenance(a.Maintenance)
+		}
+		if a.NotFoundPath != "" {
+			page := o.requestFor(a.NotFoundPath)
+			page.readAccess()
+			a.notFound = page.access
 		}
 		o.applications, all.named[a.Name] = all, o
 		for host := range a.DocumentHosts {

@@ -58,6 +58,15 @@ func (r *request) authorize(rules balancer.Rules) grant.Answer {
 	return a
 }
 
+// mayReadNotFoundPage reports whether the engine is a library, and may send its page for missing files to this user.
+func (r *request) mayReadNotFoundPage() bool {
+	a := &r.set.Application
+	if a.NotFoundPath == "" {
+		return false
+	}
+	return r.set.Grants == nil || r.grants != nil && r.grants.Judge(&a.notFound).By != ""
+}
+
 // holder returns the grants of a user identified by a header or token. Such users have no groups. The connection caches the last
 // result.
 func (c *clientConn) holder(set *grant.Set, user []byte) *grant.Holder {

@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // The door's own headers. Engines and users may see the first group. The second group is used only between agents.
@@ -160,7 +161,8 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 		return dropField
 	case forwardedField, forwardedOtherField:
 		// Only a trusted proxy may set these. If the door strips a prefix, it writes X-Forwarded-Prefix itself.
-		if !trusted || r.prefix != nil && http1.EqualFold(name, "x-forwarded-prefix") {
+		isOurs := r.prefix != nil && http1.EqualFold(name, "x-forwarded-prefix") || sameWord(name, fsm.HeaderMayRead404)
+		if !trusted || isOurs {
 			return dropField
 		}
 	case expectField:
@@ -272,6 +274,9 @@ func (r *request) appendFields(dst []byte) []byte {
 	if r.sendsPrefix() {
 		dst = append(append(append(dst, fieldPrefix+": "...), r.prefix...), '\r', '\n')
 	}
+	if r.mayReadNotFoundPage() {
+		dst = append(dst, fsm.HeaderMayRead404+": 1\r\n"...)
+	}
 	if r.url != nil {
 		dst = append(append(append(append(dst, r.set.URLHeader...), ": "...), r.url...), '\r', '\n')
 	}
@@ -305,6 +310,9 @@ func (r *request) header(all http.Header) http.Header {
 	}
 	if r.sendsPrefix() {
 		h[fieldPrefix] = []string{string(r.prefix)}
+	}
+	if r.mayReadNotFoundPage() {
+		h[fsm.HeaderMayRead404] = []string{"1"}
 	}
 	if r.url != nil {
 		h[r.set.URLHeader] = []string{string(r.url)}

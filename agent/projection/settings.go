@@ -87,6 +87,7 @@ func applicationAddresses(v fsm.View, a *fsm.Application) door.ApplicationSettin
 	}
 	if library, _ := a.Library(); library != "" {
 		out.IndexFile = static.IndexFile
+		out.NotFoundPath = v.Prefixes(a)[0] + "/" + static.NotFoundFile // All of its hosts have the same prefix.
 	}
 	if a.HasAnyHost() {
 		out.NamedHosts = v.NamedHosts()

@@ -31,6 +31,8 @@ import (
 type Replicas interface {
 	// Check returns an error unless the replica of a library is open.
 	Check(library uint64) error
+	// Find returns the published version of a file in a folder, which is empty or ends in a slash. name is as its writer has chosen it.
+	Find(v fsm.View, library uint64, folder, name string) (fsm.Version, bool)
 	// Open opens published content, and downloads it first if necessary.
 	Open(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error)
 }
@@ -144,17 +146,23 @@ func (s *libraryServer) serveFile(w http.ResponseWriter, r *http.Request) error 
 		return nil
 	}
 
+	replicas := s.options.Replicas()
 	site := static.Site{
 		Prefix: prefix, Start: static.IndexFile,
 		Has: func(name string) bool {
-			_, isPresent := v.File(id, s.folder+name).Present()
+			_, isPresent := replicas.Find(v, id, s.folder, name)
 			return isPresent
 		},
-		Open: func(name string) (*os.File, string, error) {
-			version, _ := v.File(id, s.folder+name).Present()
-			f, err := s.options.Replicas().Open(r.Context(), id, version.Content, version.Size)
-			return f, hex.EncodeToString(version.Content[:16]), err
+		Open: func(name string) (*os.File, static.Version, error) {
+			version, _ := replicas.Find(v, id, s.folder, name)
+			f, err := replicas.Open(r.Context(), id, version.Content, version.Size)
+			return f, static.Version{Tag: hex.EncodeToString(version.Content[:16]), Published: version.At.Time()}, err
 		},
+	}
+
+	// Only the user's door knows the user's grants.
+	if r.Header.Get(fsm.HeaderMayRead404) != "" {
+		site.NotFound = static.NotFoundFile
 	}
 	return site.Serve(w, r, "/"+path)
 }

@@ -19,13 +19,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// backend is the engine behind every proxy. /bytes/N returns N bytes, /chunked/N returns N bytes in 16 chunks, /echo is an echoing
-// WebSocket, /user returns the user name that the door sent, and any other path returns one line. The same paths work under
-// documentPath. Each response is built once, and sent in a single write if the socket accepts it.
+// backend is the engine behind every proxy. /bytes/N returns N bytes, /image/N the same as a PNG, and /chunked/N in 16 chunks. /echo is an
+// echoing WebSocket, /user returns the user name that the door sent, and dayPath has the resources of a day. Any other path returns one
+// line. The same paths work under documentPath. Each response is built once, and sent in a single write if the socket accepts it.
 type backend struct {
 	*loop
 	listener int
-	answers  map[string][]byte // by path
+	key      []byte            // buffer for a key of answers
+	answers  map[string][]byte // by path, followed by the value of If-None-Match
 }
 
 // serveBackend serves at address until the driver process exits.
@@ -176,7 +177,7 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 	if !ok || !ok2 {
 		return nil, errRequest
 	}
-	var key, user []byte
+	var key, user, tag []byte
 	for len(fields) > 0 {
 		line, fields, _ = bytes.Cut(fields, []byte("\r\n"))
 		switch {
@@ -188,6 +189,8 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 			s.drain = 1 << 40 // marks a chunked body, which is rejected below
 		case fieldIs(line, "sec-websocket-key:"):
 			key = bytes.TrimSpace(line[len("sec-websocket-key:"):])
+		case fieldIs(line, "if-none-match:"):
+			tag = bytes.TrimSpace(line[len("if-none-match:"):])
 		case fieldIs(line, userField+":"):
 			user = bytes.TrimSpace(line[len(userField)+1:])
 		}
@@ -204,7 +207,7 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 	if string(path) == userPath {
 		s.next = fmt.Appendf(nil, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(user), user)
 	} else {
-		s.next = s.b.response(path)
+		s.next = s.b.response(path, tag)
 	}
 	if len(body) > s.drain {
 		return nil, errRequest
@@ -214,12 +217,30 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 }
 
 // response returns the response for path, building it on first use.
-func (b *backend) response(path []byte) []byte {
-	if made, ok := b.answers[string(path)]; ok {
-		return made
+func (b *backend) response(path, tag []byte) []byte {
+	b.key = append(append(b.key[:0], path...), tag...)
+	made, ok := b.answers[string(b.key)]
+	if !ok {
+		made = makeResponse(string(path), string(tag))
+		b.answers[string(b.key)] = made
 	}
-	const head = "HTTP/1.1 200 OK\r\nServer: bench\r\nContent-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n"
-	way, number, _ := strings.Cut(strings.TrimPrefix(string(path), "/"), "/")
+	return made
+}
+
+func makeResponse(path, tag string) []byte {
+	for i := range resources {
+		if r := &resources[i]; r.path() == path {
+			return r.response(tag)
+		}
+	}
+
+	way, number, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
+	kind := "text/plain; charset=utf-8"
+	if way == "image" {
+		kind = "image/png"
+	}
+	head := "HTTP/1.1 200 OK\r\nServer: bench\r\nContent-Type: " + kind + "\r\nCache-Control: no-store\r\n"
+
 	n, err := strconv.Atoi(number)
 	if err != nil || n < 0 || n > 64*mib {
 		n = len("ready\n")
@@ -233,9 +254,7 @@ func (b *backend) response(path []byte) []byte {
 		}
 		body = []byte("0\r\n\r\n")
 	}
-	made = append(made, body...)
-	b.answers[string(path)] = made
-	return made
+	return append(made, body...)
 }
 
 // frames echoes the WebSocket frames in p, and returns any incomplete frame as rest.

@@ -118,7 +118,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		return err
 	}
 	if d.paired {
-		return d.Finish(d.facts(ctx), []report.Table{d.compared()}, append(d.goalsOfPair(), d.undisturbed())...)
+		return d.Finish(d.facts(ctx), append([]report.Table{d.compared()}, d.dayTable()...), append(d.goalsOfPair(), d.undisturbed())...)
 	}
 	return d.Finish(d.facts(ctx), d.tables(), append(d.goals(), d.undisturbed())...)
 }
@@ -160,17 +160,13 @@ func (d *driver) measure(ctx context.Context) (err error) {
 	return nil
 }
 
-// proxiesFor returns the proxies to measure for a workload. A workload with several agents is compared with a single agent, and
-// with an equally long chain of HAProxy instances. Files are compared with nginx.
+// proxiesFor returns the proxies to measure for a workload.
 func (d *driver) proxiesFor(w work) []proxy {
-	if w.setup.Files {
-		return slices.DeleteFunc(slices.Clone(d.proxies), func(p proxy) bool { return !p.ours() && p.name != nginxName })
+	out := slices.DeleteFunc(slices.Clone(d.proxies), func(p proxy) bool { return !p.ours() && !w.compares(p.name) })
+	if w.mayCost > 0 && !d.paired {
+		out = append(out, proxy{name: plainName, binary: d.Binary})
 	}
-	if w.ours && !d.paired {
-		chained := slices.DeleteFunc(slices.Clone(d.proxies), func(p proxy) bool { return p.name != haproxyName && p.name != oldName })
-		return append([]proxy{{name: usherName, binary: d.Binary}, {name: aloneName, binary: d.Binary}}, chained...)
-	}
-	return slices.Clone(d.proxies)
+	return out
 }
 
 // measureOn starts fresh proxies, measures the workloads on them, and stops them.
@@ -185,7 +181,7 @@ func (d *driver) measureOn(ctx context.Context, proxies []proxy, works []work) (
 			return fmt.Errorf("make a directory: %w", err2)
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-		if targets[i], err = d.open(ctx, p, works[0].setup, dir); err != nil {
+		if targets[i], err = d.open(ctx, p, p.runs(works[0]).setup, dir); err != nil {
 			return fmt.Errorf("start %s: %w", p.name, err)
 		}
 		defer func() { err = errors.Join(err, targets[i].close()) }()
@@ -202,7 +198,7 @@ func (d *driver) measureOn(ctx context.Context, proxies []proxy, works []work) (
 func (d *driver) work(ctx context.Context, w work, proxies []proxy, targets []target) error {
 	tasks, turns := make([]task, len(proxies)), 0
 	for i, p := range proxies {
-		tasks[i] = d.task(w, p, targets[i])
+		tasks[i] = d.task(p.runs(w), p, targets[i])
 	}
 	if !w.memory() {
 		turns = max(2, int(d.time/tasks[0].Turn))
@@ -218,7 +214,10 @@ func (d *driver) work(ctx context.Context, w work, proxies []proxy, targets []ta
 		s := samples[i]
 		d.Say("  %-18s %-9s %9.2f %s each, %s a second, load's core %.2f, others on the proxy's %.2f",
 			w.name, p.name, w.figure(s), w.unit(), s.throughput(), s.LoadCore, max(0, s.Others))
-		if err := w.check(s); err != nil {
+		if w.kind == day && p.ours() {
+			s.Fast, err = targets[i].fastShare(ctx)
+		}
+		if err := errors.Join(err, w.check(s)); err != nil {
 			return fmt.Errorf("%s: %w", p.name, err)
 		}
 		d.results.add(p.name, w.name, s)
@@ -236,12 +235,13 @@ func (d *driver) task(w work, p proxy, t target) task {
 		Kind: w.kind, Path: w.path, Body: w.body, Size: w.size, TLS: w.setup.TLS, Roots: d.certificate.Cert,
 		Address: t.address, PIDs: t.pids, Connections: d.connections,
 		WarmUp: d.warmUp, Turn: shortTurn, Time: d.time, Host: cluster.ServerName,
+		Users: w.users, IsUsher: p.ours(), Cookie: t.cookie,
 	}
 	if out.large() || w.many > d.connections {
 		out.Turn = longTurn
 	}
 	if d.signedIn {
-		out.Path, out.Host, out.Cookie = documentPath+w.path, signInHost(w.setup), t.cookie
+		out.Path, out.Host = documentPath+w.path, signInHost(w.setup)
 	}
 	if t.cookie != "" && d.identity {
 		out.User = userName

@@ -29,6 +29,8 @@ type task struct {
 	Host        string // the Host header
 	Cookie      string // sent by every user
 	User        string // the name that the engine must receive; empty if none
+	Users       users
+	IsUsher     bool
 	Connections int
 	Flying      int // requests or messages in flight
 	Sockets     int // number of WebSockets, for workloads that use them
@@ -50,7 +52,15 @@ func runLoad(text string, in io.Reader, out io.Writer) error {
 	if err := t.verify(); err != nil {
 		return fmt.Errorf("verify the first response: %w", err)
 	}
+	if t.Users == oneHasReturned {
+		if err := t.comeBack(); err != nil {
+			return fmt.Errorf("return with the cookie of an ended session: %w", err)
+		}
+	}
+
 	switch {
+	case t.Kind == day:
+		return t.day()
 	case t.Kind == idle:
 		s, err := t.idle()
 		if err != nil {
@@ -128,6 +138,49 @@ func (t *task) introduce(s io.ReadWriter) (string, error) {
 		all = append(all, c.Name+"="+c.Value)
 	}
 	return strings.Join(all, "; "), nil
+}
+
+// newSession is introduce on a connection of its own.
+func (t *task) newSession() (string, error) {
+	c, err := t.connect("http/1.1")
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	return t.introduce(c)
+}
+
+// endedCookie returns the cookies of a user whose session has ended. Other proxies keep no sessions that could end.
+func (t *task) endedCookie(s io.ReadWriter) (string, error) {
+	cookie, err := t.introduce(s)
+	if err != nil || !t.IsUsher {
+		return cookie, err
+	}
+
+	resp, body, err := exchange(s, t.requestHead("/usher/leave", cookie, "Sec-Fetch-Site: same-origin"))
+	if err == nil && resp.StatusCode != http.StatusSeeOther {
+		err = fmt.Errorf("leaving was answered %s: %.200s", resp.Status, body)
+	}
+	return cookie, err
+}
+
+// comeBack lets one user return after the end of a session. The door remembers that for a minute.
+func (t *task) comeBack() error {
+	c, err := t.connect("http/1.1")
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	cookie, err := t.endedCookie(c)
+	if err != nil {
+		return err
+	}
+	resp, _, err := exchange(c, t.requestHead(t.Path, cookie))
+	if err == nil && len(resp.Cookies()) == 0 {
+		err = fmt.Errorf("the response %s opened no new session", resp.Status)
+	}
+	return err
 }
 
 // upgrade opens a WebSocket on the connection of a user.

@@ -32,7 +32,7 @@ const (
 	usherName   = "usher"
 	oldName     = "old"       // another build of usher
 	signedName  = "signed-in" // usher whose users are signed in, and have been granted what they open
-	aloneName   = "alone"     // a single agent, as the baseline for a workload with several
+	plainName   = "plain"     // usher with the plain workload, as the baseline for another one
 	haproxyName = "haproxy"
 	nginxName   = "nginx"
 	caddyName   = "caddy"
@@ -44,6 +44,14 @@ var peerNames = [...]string{haproxyName, nginxName, caddyName}
 type proxy struct{ name, binary string }
 
 func (p proxy) ours() bool { return !slices.Contains(peerNames[:], p.name) }
+
+// runs returns the workload that p runs while w is measured.
+func (p proxy) runs(w work) work {
+	if p.name == plainName {
+		w.path, w.size, w.users, w.setup = "/bytes/1024", kib, "", plain
+	}
+	return w
+}
 
 func namesOf(all []proxy) string {
 	var out []string
@@ -61,6 +69,15 @@ type target struct {
 	close   func() error
 	cluster *cluster.Cluster // nil unless the proxy is usher
 	cookie  string           // sent by every user
+}
+
+// fastShare returns the share of a door's requests that have taken the fast path, apart from those that prepare a day.
+func (t target) fastShare(ctx context.Context) (float64, error) {
+	text, err := t.cluster.Agents[0].Client.Metrics(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("read the metrics: %w", err)
+	}
+	return cluster.Metric(text, "usher_door_express_total") / (cluster.Metric(text, "usher_door_requests_total") - 2*endedSessions), nil
 }
 
 func (d *driver) version(ctx context.Context, p proxy) string {
@@ -95,7 +112,7 @@ func (d *driver) open(ctx context.Context, p proxy, s proxySetup, dir string) (t
 	if err != nil {
 		return t, err
 	}
-	if err = d.answers(ctx, t.address, s.TLS); err == nil && p.name == signedName {
+	if err = d.answers(ctx, t.address, s.TLS); err == nil && (p.name == signedName || p.ours() && s.SignIn) {
 		t.cookie, err = d.signIn(ctx, t, s)
 	}
 	if err != nil {
@@ -111,9 +128,6 @@ func (d *driver) openUsher(ctx context.Context, p proxy, s proxySetup, dir strin
 	// A search by port would read the tens of thousands of closed sockets that an earlier workload has left. That takes half a second, and
 	// its garbage is freed while memory is being measured.
 	cfg.Flags = []string{"--engine-process", backendName}
-	if p.name == aloneName {
-		cfg.Nodes = 1
-	}
 	if s.Own == memorySetup {
 		// By default the heap swings between one and two times what is in use, which drowns what the sockets add.
 		cfg.Env = []string{"GOGC=5"}
@@ -125,10 +139,20 @@ func (d *driver) openUsher(ctx context.Context, p proxy, s proxySetup, dir strin
 	if err != nil {
 		return t, err
 	}
-	key, value := "door.max_connections_per_address", strconv.Itoa(d.users())
-	if _, err := c.Agents[0].Client.SetSetting(ctx, key, value); err != nil {
-		return t, errors.Join(fmt.Errorf("set %s: %w", key, err), c.Close())
+
+	settings := map[string]string{"door.max_connections_per_address": strconv.Itoa(d.users())}
+	if s.Log {
+		settings["door.access_log"] = "all"
 	}
+	if s.Compress {
+		settings["door.compress"] = "true"
+	}
+	for key, value := range settings {
+		if _, err := c.Agents[0].Client.SetSetting(ctx, key, value); err != nil {
+			return t, errors.Join(fmt.Errorf("set %s: %w", key, err), c.Close())
+		}
+	}
+
 	if s.Files {
 		if err := serveLibrary(ctx, c); err != nil {
 			return t, errors.Join(err, c.Close())
@@ -182,6 +206,7 @@ func (d *driver) openPeer(ctx context.Context, p proxy, s proxySetup, dir, next 
 	}
 	var out bytes.Buffer
 	if err := text.Execute(&out, map[string]any{
+		"Log": s.Log, "Compress": s.Compress,
 		"TLS": s.TLS, "Files": s.Files, "Listen": ports[0], "Engine": next, "EngineTLS": next != d.engine, "Dir": dir,
 		"Cert": d.certificate.Cert, "Key": d.certificate.Key, "Both": d.certificate.Both,
 		"Host": host, "Port": port, "Users": d.users(), "Descriptors": d.descriptors, "Root": os.Getuid() == 0,

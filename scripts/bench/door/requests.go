@@ -69,7 +69,7 @@ func (l *loop) measure(t *task, progress func() float64) error {
 	return t.inTurns(func(d time.Duration) error {
 		end := time.Now().Add(d)
 		return l.run(func(now time.Time) (bool, error) { return !now.Before(end), nil })
-	}, progress)
+	}, func() sample { return sample{Requests: progress()} })
 }
 
 // requestConn is one client connection.
@@ -93,6 +93,9 @@ func (a *requestLoad) open() error {
 	cookie, err := a.t.introduce(s)
 	if err != nil {
 		return errors.Join(err, s.Close())
+	}
+	if a.t.Users == newUsers {
+		cookie = ""
 	}
 	c := &requestConn{a: a, fd: int(s), head: a.t.requestHead(a.t.Path, cookie)}
 	// Each request closes its connection. The first one still uses the connection that was opened above.

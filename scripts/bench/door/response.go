@@ -113,7 +113,7 @@ func (a *response) parseHead(head []byte) error {
 			a.close = bytes.EqualFold(bytes.TrimSpace(line[len("connection:"):]), []byte("close"))
 		}
 	}
-	if a.status == 101 {
+	if a.status == 101 || a.status == 304 {
 		a.left, a.chunked = 0, false
 	}
 	if a.left < 0 && !a.chunked {

@@ -24,6 +24,8 @@ type sample struct {
 	LoadCore float64       // utilization of the load's core, by all processes
 	Others   float64       // utilization of the proxy's core by other processes; ticks are coarse, so it can be below zero
 	Bytes    float64       // growth of the proxy's memory
+	Received float64       // bytes of response bodies, in a day
+	Fast     float64       // the share of usher's requests that took the fast path, in a day
 }
 
 // with combines two samples into one.
@@ -34,6 +36,7 @@ func (s sample) with(o sample) sample {
 	}
 	return sample{
 		Requests: s.Requests + o.Requests, Window: s.Window + o.Window, CPU: s.CPU + o.CPU, Bytes: s.Bytes + o.Bytes,
+		Received: s.Received + o.Received,
 		LoadCore: s.LoadCore*(1-share) + o.LoadCore*share, Others: s.Others*(1-share) + o.Others*share,
 	}
 }
@@ -140,6 +143,31 @@ func (d *driver) tables() []report.Table {
 			})
 		}
 	}
+	return append([]report.Table{t}, d.dayTable()...)
+}
+
+// dayTable returns how well each proxy has compressed in a day, and which paths usher's requests have taken.
+func (d *driver) dayTable() []report.Table {
+	t := report.Table{Left: 1, Head: []string{dayName, "bytes a response", "fast path", "slow path"}}
+	for _, p := range d.proxies {
+		var sizes, shares []float64
+		for _, s := range d.results[[2]string{p.name, dayName}] {
+			sizes, shares = append(sizes, s.Received/s.Requests), append(shares, 100*s.Fast)
+		}
+		if len(sizes) == 0 {
+			continue
+		}
+
+		row := []string{p.name, fmt.Sprintf("%.0f", report.Median(sizes)), "-", "-"}
+		if fast := report.Median(shares); p.ours() {
+			row[2], row[3] = fmt.Sprintf("%.1f %%", fast), fmt.Sprintf("%.1f %%", 100-fast)
+		}
+		t.Rows = append(t.Rows, row)
+	}
+
+	if len(t.Rows) == 0 {
+		return nil
+	}
 	return []report.Table{t}
 }
 
@@ -182,10 +210,14 @@ func (d *driver) goals() []report.Goal {
 				add(w.name+" against caddy", 1, ours, d.results.figures(caddyName, w))
 			}
 		}
+		if w.mayCost > 0 {
+			add(w.name+" against "+getName, w.mayCost, ours, d.results.figures(plainName, w))
+		}
 		switch w.name {
-		case forwardName:
-			add(w.name+" against "+getName, 2.2, ours, d.results.figures(aloneName, w))
-		case "file-1k", "file-10m":
+		case dayName:
+			add(w.name+" against haproxy", 1, ours, d.results.figures(haproxyName, w))
+			add(w.name+" against nginx", 1, ours, d.results.figures(nginxName, w))
+		case "file-10m":
 			add(w.name+" against nginx", 2, ours, d.results.figures(nginxName, w))
 		case manyName:
 			add(w.name+" against nginx", 1.15, ours, d.results.figures(nginxName, w))

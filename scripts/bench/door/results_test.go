@@ -23,14 +23,14 @@ func TestMedianConfidenceIntervalNeedsSixValues(t *testing.T) {
 }
 
 func TestDoorGoalIsSkippedIfItsProxyWasNotMeasured(t *testing.T) {
-	works, err := chooseWorks([]string{getName, forwardName}, false)
+	works, err := chooseWorks([]string{getName, "forwarded"}, false)
 	testkit.OK(t, err)
 	d := &driver{works: works, results: results{}}
 	for name, each := range map[string]time.Duration{usherName: 20, haproxyName: 25} {
 		d.results.add(name, getName, sample{Requests: 1, Window: time.Second, CPU: each * time.Microsecond})
 	}
-	d.results.add(usherName, forwardName, sample{Requests: 1, Window: time.Second, CPU: 50 * time.Microsecond})
-	d.results.add(aloneName, forwardName, sample{Requests: 1, Window: time.Second, CPU: 20 * time.Microsecond})
+	d.results.add(usherName, "forwarded", sample{Requests: 1, Window: time.Second, CPU: 50 * time.Microsecond})
+	d.results.add(plainName, "forwarded", sample{Requests: 1, Window: time.Second, CPU: 20 * time.Microsecond})
 	got := map[string]string{}
 	for _, g := range d.goals() {
 		got[g.Name] = g.Verdict()

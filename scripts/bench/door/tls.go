@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,12 +20,13 @@ import (
 
 // tlsLoad generates load over TLS. It uses one goroutine per user, because crypto/tls blocks.
 type tlsLoad struct {
-	t       *task
-	config  *tls.Config
-	done    atomic.Int64
-	over    atomic.Bool
-	mu      sync.Mutex
-	failure error // the first error during the run
+	t        *task
+	config   *tls.Config
+	done     atomic.Int64
+	received atomic.Int64 // bytes of response bodies, if they vary
+	over     atomic.Bool
+	mu       sync.Mutex
+	failure  error // the first error during the run
 }
 
 // secure measures requests over TLS.
@@ -44,7 +46,14 @@ func (t *task) secure() (err error) {
 	for range t.Connections {
 		users.Go(func() { all.fail(user(all)) })
 	}
-	err = t.inTurns(all.work, func() float64 { return float64(all.done.Load()) })
+	return all.measure(&users)
+}
+
+// measure lets the users take their turns, and then waits for them.
+func (all *tlsLoad) measure(users *sync.WaitGroup) error {
+	err := all.t.inTurns(all.work, func() sample {
+		return sample{Requests: float64(all.done.Load()), Received: float64(all.received.Load())}
+	})
 	all.over.Store(true)
 	users.Wait()
 	return cmp.Or(all.failure, err)
@@ -165,7 +174,7 @@ func askOver(c io.ReadWriter, request, buf []byte, a *response) error {
 
 // multiplexed sends requests on one HTTP/2 connection, and reconnects after a GOAWAY.
 func (all *tlsLoad) multiplexed() error {
-	cookie, err := all.cookieH1()
+	cookie, err := all.t.newSession()
 	if err != nil {
 		return err
 	}
@@ -198,32 +207,17 @@ func (all *tlsLoad) oneH2(fields []hpack.HeaderField) error {
 	if err != nil {
 		return fmt.Errorf("begin HTTP/2: %w", err)
 	}
-	for !all.over.Load() {
-		got, away, err := c.ask(fields)
-		if err == nil && got != all.t.Size {
-			err = fmt.Errorf("answered %d bytes instead of %d", got, all.t.Size)
+	for !all.over.Load() && !c.isLeaving {
+		status, got, err := c.ask(fields, nil)
+		if err == nil {
+			err = (&response{status: status, got: got}).check(all.t.Size)
 		}
 		if err != nil {
 			return err
 		}
 		all.done.Add(1)
-		if away {
-			return nil
-		}
 	}
 	return nil
-}
-
-// cookieH1 opens a session over HTTP/1.1 and returns its cookie, which is also valid for HTTP/2.
-func (all *tlsLoad) cookieH1() (string, error) {
-	config := all.config.Clone()
-	config.NextProtos = []string{"http/1.1"}
-	c, err := connectTLS(all.t.Address, config)
-	if err != nil {
-		return "", err
-	}
-	defer c.Close()
-	return all.t.introduce(c)
 }
 
 // h2 is an HTTP/2 client connection that sends one request at a time.
@@ -235,6 +229,8 @@ type h2 struct {
 	block    bytes.Buffer
 	response *hpack.Decoder
 	stream   uint32 // of the next request
+
+	isLeaving bool // the proxy has sent GOAWAY
 }
 
 const mostWindow = 1<<31 - 1
@@ -259,33 +255,24 @@ func (c *h2) flush() error {
 	return err
 }
 
-// ask sends a request and returns the size of the response body. away reports that the proxy sent GOAWAY.
-func (c *h2) ask(fields []hpack.HeaderField) (got int, away bool, err error) {
-	c.block.Reset()
-	for _, f := range fields { // after the first request, all are in the HPACK table
-		if err := c.heads.WriteField(f); err != nil {
-			return 0, false, err
-		}
+// ask sends a request, and returns the response's status and the size of its body.
+func (c *h2) ask(fields []hpack.HeaderField, body []byte) (status, got int, err error) {
+	if err := c.send(fields, body); err != nil {
+		return 0, 0, fmt.Errorf("send a request: %w", err)
 	}
-	stream := c.stream
-	c.stream += 2
-	err = c.frames.WriteHeaders(http2.HeadersFrameParam{
-		StreamID: stream, BlockFragment: c.block.Bytes(), EndStream: true, EndHeaders: true,
-	})
-	if err := errors.Join(err, c.flush()); err != nil {
-		return 0, false, fmt.Errorf("send a request: %w", err)
-	}
+
 	for ended := false; !ended; {
 		f, err := c.frames.ReadFrame()
 		if err != nil {
-			return 0, false, fmt.Errorf("read a frame: %w", err)
+			return 0, 0, fmt.Errorf("read a frame: %w", err)
 		}
 		switch f := f.(type) {
 		case *http2.HeadersFrame:
 			head, err := c.response.DecodeFull(f.HeaderBlockFragment())
-			if err != nil || len(head) == 0 || head[0].Value != "200" {
-				return 0, false, fmt.Errorf("the response status is not 200: %w", errors.Join(err, errH2))
+			if err != nil || len(head) == 0 {
+				return 0, 0, errors.Join(err, errH2)
 			}
+			status, _ = strconv.Atoi(head[0].Value) // The caller rejects 0.
 			ended = f.StreamEnded()
 		case *http2.DataFrame:
 			got += len(f.Data())
@@ -302,13 +289,33 @@ func (c *h2) ask(fields []hpack.HeaderField) (got int, away bool, err error) {
 				err = c.frames.WritePing(true, f.Data)
 			}
 		case *http2.GoAwayFrame:
-			away = true
+			c.isLeaving = true
 		case *http2.RSTStreamFrame:
-			return 0, false, fmt.Errorf("the proxy reset a stream: %w", errH2)
+			return 0, 0, fmt.Errorf("the proxy reset a stream: %w", errH2)
 		}
 		if err := errors.Join(err, c.flush()); err != nil {
-			return 0, false, err
+			return 0, 0, err
 		}
 	}
-	return got, away, nil
+	return status, got, nil
+}
+
+// send writes a request. It ignores flow control, because no body comes near a window.
+func (c *h2) send(fields []hpack.HeaderField, body []byte) error {
+	c.block.Reset()
+	for _, f := range fields { // after the first request, most are in the HPACK table
+		if err := c.heads.WriteField(f); err != nil {
+			return err
+		}
+	}
+
+	stream := c.stream
+	c.stream += 2
+	err := c.frames.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: stream, BlockFragment: c.block.Bytes(), EndStream: len(body) == 0, EndHeaders: true,
+	})
+	if len(body) > 0 {
+		err = errors.Join(err, c.frames.WriteData(stream, true, body))
+	}
+	return errors.Join(err, c.flush())
 }

@@ -35,9 +35,9 @@ const (
 )
 
 // inTurns warms the proxy up, and then generates load for one turn whenever the driver asks. work loads the proxy for a duration, and
-// progress returns the number of requests so far.
-func (t *task) inTurns(work func(time.Duration) error, progress func() float64) error {
-	for progress() < float64(3*t.Connections) { // wait until the sessions and the connections to the engine are open
+// progress returns the requests so far.
+func (t *task) inTurns(work func(time.Duration) error, progress func() sample) error {
+	for progress().Requests < float64(3*t.Connections) { // wait until the sessions and the connections to the engine are open
 		if err := work(shortTurn); err != nil {
 			return err
 		}
@@ -47,7 +47,7 @@ func (t *task) inTurns(work func(time.Duration) error, progress func() float64) 
 		if err := work(d); err != nil {
 			return err
 		}
-		if err := json.NewEncoder(t.out).Encode(sample{Requests: progress()}); err != nil {
+		if err := json.NewEncoder(t.out).Encode(progress()); err != nil {
 			return err
 		}
 		if _, err := t.in.Read(make([]byte, 1)); errors.Is(err, io.EOF) {
@@ -114,6 +114,7 @@ func (l *load) turn() error {
 		return err
 	}
 
+	received := l.latest.Received
 	if err := l.cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		return fmt.Errorf("wake the load: %w", err)
 	}
@@ -131,6 +132,7 @@ func (l *load) turn() error {
 	cpu, err := awaitRest(l.pids)
 	s := between(from, to)
 	s.CPU = cpu - from.cpu
+	s.Received = l.latest.Received - received
 	l.sum = l.sum.with(s)
 	return err
 }

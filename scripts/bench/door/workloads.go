@@ -18,15 +18,27 @@ const (
 	messages    kind = "messages"    // echoed over WebSockets
 	idle        kind = "idle"        // idle WebSockets
 	overH2      kind = "http2"       // requests, one after the other on each connection
+	day         kind = "day"         // see day.go
+)
+
+// users says how the users of a workload differ from those who all keep their sessions.
+type users string
+
+const (
+	oneHasReturned users = "returned" // another one has just come back after the end of a session
+	newUsers       users = "new"      // every request opens a session
 )
 
 // proxySetup is the configuration that a workload needs. Workloads with equal setups run one after another against the same process. Those
 // that measure memory get a new process.
 type proxySetup struct {
-	TLS    bool
-	Agents int    // number of usher agents
-	Files  bool   // the proxy serves the responses from files itself
-	Own    string // if set, only workloads with the same value share the process
+	TLS      bool
+	Agents   int  // number of usher agents
+	Files    bool // the proxy serves the responses from files itself
+	Log      bool // every request is logged
+	Compress bool
+	SignIn   bool   // usher's users sign in, and need a grant
+	Own      string // if set, only workloads with the same value share the process
 }
 
 // work is one workload: a kind of traffic, its sizes, and the proxy setup that it needs.
@@ -40,7 +52,9 @@ type work struct {
 	setup proxySetup
 	many  int  // overrides the number of connections from the command line
 	few   bool // only a few of the connections have a request in flight
-	ours  bool // the workload uses several agents; see proxiesFor
+	users users
+	// mayCost, if set, is the goal as a multiple of the plain workload, which is then measured in turns with this one.
+	mayCost float64
 }
 
 const (
@@ -51,11 +65,12 @@ const (
 	memorySetup  = "memory"
 	linearGroup  = "linear"
 	filesGroup   = "files"
+	costsGroup   = "costs"
+	dayName      = "day"
 	fewName      = "linear-64"
 	manyName     = "linear-4000"
 	quietName    = "linear-4000-quiet" // many connections, but few active at a time
 	getName      = "get-1k"
-	forwardName  = "forwarded"
 
 	documentPath = "/doc/sales" // path prefix that is used when grants are enabled
 	userPath     = "/user"
@@ -64,6 +79,7 @@ const (
 
 // works lists the workloads in the order in which they are measured and reported.
 var works = [...]work{
+	{name: dayName, kind: day, setup: proxySetup{TLS: true, Agents: 1, Log: true, Compress: true, SignIn: true}},
 	{name: getName, kind: requests, path: "/bytes/1024", size: kib, setup: plain},
 	{name: "get-64k", kind: requests, path: "/bytes/65536", size: 64 * kib, setup: plain},
 	{name: "get-10m", kind: requests, path: "/bytes/10485760", size: 10 * mib, setup: plain},
@@ -80,8 +96,12 @@ var works = [...]work{
 	{name: fewName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 64, setup: linear},
 	{name: manyName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 4000, setup: linear},
 	{name: quietName, group: linearGroup, kind: requests, path: "/bytes/1024", size: kib, many: 4000, few: true, setup: linear},
-	{name: forwardName, kind: requests, path: "/bytes/1024", size: kib, setup: proxySetup{Agents: 2}, ours: true},
-	{name: "file-1k", group: filesGroup, kind: requests, path: "/1k.bin", size: kib, setup: files},
+	{name: "forwarded", kind: requests, path: "/bytes/1024", size: kib, setup: proxySetup{Agents: 2}, mayCost: 2.2},
+	{name: "returned", group: costsGroup, kind: requests, path: "/bytes/1024", size: kib, setup: returning, users: oneHasReturned, mayCost: 1},
+	{name: "logged", group: costsGroup, kind: requests, path: "/bytes/1024", size: kib, setup: logged, mayCost: 1.2},
+	{name: "image", group: costsGroup, kind: requests, path: "/image/1024", size: kib, setup: compressed, mayCost: 1.2},
+	{name: "opening", group: costsGroup, kind: requests, path: "/bytes/1024", size: kib, setup: opening, users: newUsers, mayCost: 5},
+	{name: "file-1k", group: filesGroup, kind: requests, path: "/1k.bin", size: kib, setup: smallFiles, mayCost: 2},
 	{name: "file-10m", group: filesGroup, kind: requests, path: "/10m.bin", size: 10 * mib, setup: files},
 }
 
@@ -92,6 +112,28 @@ var (
 	linear = proxySetup{Agents: 1, Own: "linear"}
 	files  = proxySetup{Agents: 1, Files: true}
 )
+
+// Setups of the workloads that are compared with the plain one.
+var (
+	returning  = proxySetup{Agents: 1, Own: "returned"}
+	opening    = proxySetup{Agents: 1, Own: "opening"}
+	logged     = proxySetup{Agents: 1, Log: true}
+	compressed = proxySetup{Agents: 1, Compress: true}
+	smallFiles = proxySetup{Agents: 1, Files: true, Own: "small"}
+)
+
+// compares reports whether the workload is also measured on a peer.
+func (w work) compares(peer string) bool {
+	switch {
+	case w.setup.Files:
+		return peer == nginxName
+	case w.setup.Agents > 1: // an equally long chain
+		return peer == haproxyName
+	case w.kind == day:
+		return peer != caddyName
+	}
+	return w.group != costsGroup
+}
 
 // memory reports whether the workload measures memory instead of CPU time.
 func (w work) memory() bool { return w.kind == idle }

@@ -47,7 +47,24 @@ type Moves struct {
 	mu   sync.Mutex
 	m    map[moveKey]*move // keyed by where the session was
 	ends map[moveKey]*move // keyed by where the session is now
-	size atomic.Int64      // len(m)
+
+	// entries counts those of both maps by their session's hash, so that requests of other sessions need no lock.
+	entries [4096]atomic.Int32
+}
+
+func (ms *Moves) entriesOf(id session.ID) *atomic.Int32 {
+	return &ms.entries[id.Tag()%uint64(len(ms.entries))]
+}
+
+// set changes the entry for key in one of the maps. A nil move deletes it. The caller must hold ms.mu.
+func (ms *Moves) set(table map[moveKey]*move, key moveKey, m *move) {
+	before := len(table)
+	if m == nil {
+		delete(table, key)
+	} else {
+		table[key] = m
+	}
+	ms.entriesOf(key.session).Add(int32(len(table) - before)) //nolint:gosec // -1, 0 or 1
 }
 
 // NewMoves returns an empty set of moves.
@@ -74,9 +91,9 @@ func (ms *Moves) Follow(b Binding, lost func(peer.EngineID) bool) Binding {
 	}
 }
 
-// Concern reports whether Follow or Confirm would have an effect for b. It takes no lock unless this door has recently moved a session.
+// Concern reports whether Follow or Confirm would have an effect for b. For nearly all sessions that have not moved, it takes no lock.
 func (ms *Moves) Concern(b Binding) bool {
-	if ms.size.Load() == 0 {
+	if ms.entriesOf(b.Session).Load() == 0 {
 		return false
 	}
 
@@ -108,11 +125,10 @@ func (ms *Moves) forget(from Binding, m *move) bool {
 
 func (ms *Moves) drop(from moveKey, m *move) {
 	if ms.m[from] == m {
-		delete(ms.m, from)
-		ms.size.Store(int64(len(ms.m)))
+		ms.set(ms.m, from, nil)
 	}
 	if end := keyOf(m.to); ms.ends[end] == m {
-		delete(ms.ends, end)
+		ms.set(ms.ends, end, nil)
 	}
 }
 
@@ -128,16 +144,14 @@ func (ms *Moves) Do(b Binding, now time.Time, nodeLost bool, place func() (Bindi
 	}
 	// If place panics, the waiting requests get page.Internal.
 	m := &move{done: make(chan struct{}), problem: page.Internal, at: now, nodeLost: nodeLost}
-	ms.m[key] = m
-	ms.size.Store(int64(len(ms.m)))
+	ms.set(ms.m, key, m)
 	ms.mu.Unlock()
 	defer func() {
 		ms.mu.Lock()
 		if m.problem != nil {
-			delete(ms.m, key)
-			ms.size.Store(int64(len(ms.m)))
+			ms.set(ms.m, key, nil)
 		} else {
-			ms.ends[keyOf(m.to)] = m
+			ms.set(ms.ends, keyOf(m.to), m)
 		}
 		ms.mu.Unlock()
 		close(m.done)

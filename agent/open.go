@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -91,15 +92,27 @@ func (a *Agent) logNodeNames(view func() fsm.View) {
 	if a.opts.Names == nil {
 		return
 	}
+
+	// An access log needs the names for every request, and a lookup in the state would allocate.
+	type snapshot struct {
+		revision uint64
+		byID     map[string]string
+	}
+	var latest atomic.Pointer[snapshot]
 	self, name := a.own.Identity.ID, a.cfg.Node.Name
-	a.opts.Names.Use(func(id string) string {
-		if row := view().Node(peer.ID(id)); row != nil {
-			return row.Name
+
+	a.opts.Names.Use(func() map[string]string {
+		v := view()
+		if s := latest.Load(); s != nil && s.revision == v.Revision() {
+			return s.byID
 		}
-		if id == string(self) {
-			return name
+
+		byID := map[string]string{string(self): name}
+		for _, n := range v.Nodes() {
+			byID[string(n.ID)] = n.Name
 		}
-		return ""
+		latest.Store(&snapshot{v.Revision(), byID})
+		return byID
 	})
 }
 

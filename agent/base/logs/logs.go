@@ -78,7 +78,8 @@ func For(l zerolog.Logger, component string) zerolog.Logger {
 type stamp struct{ now func() time.Time }
 
 func (s stamp) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
-	e.Str(zerolog.TimestampFieldName, s.now().UTC().Format("2006-01-02T15:04:05.000Z07:00"))
+	var text [32]byte
+	e.Bytes(zerolog.TimestampFieldName, s.now().UTC().AppendFormat(text[:0], "2006-01-02T15:04:05.000Z07:00"))
 }
 
 // Level is a threshold that can be changed while loggers use it. It is safe for
@@ -117,12 +118,13 @@ func (l *Level) Run(e *zerolog.Event, level zerolog.Level, _ string) {
 // Names replaces node IDs with node names in formatted log lines, including those from libraries. IDs stay unchanged until Use is
 // called, and for unknown nodes. It is safe for concurrent use.
 type Names struct {
-	of atomic.Pointer[func(id string) string]
+	byID    atomic.Pointer[func() map[string]string]
+	buffers sync.Pool // of *[]byte
 }
 
-// Use sets the function that maps an ID to a name, or to "" if the ID is unknown. The function must not log, or take a lock that is
-// held while logging.
-func (n *Names) Use(of func(id string) string) { n.of.Store(&of) }
+// Use sets the function that returns the current names by ID, which it must not change afterward. It is called for each line. It must not
+// log, or take a lock that is held while logging.
+func (n *Names) Use(byID func() map[string]string) { n.byID.Store(&byID) }
 
 // idLength is how long a node's ID is: see fsm/peer.
 const idLength = 16
@@ -137,36 +139,41 @@ type namesWriter struct {
 
 // Write implements io.Writer.
 func (w namesWriter) Write(line []byte) (int, error) {
-	if of := w.names.of.Load(); of != nil {
-		if _, err := w.to.Write(named(line, *of)); err != nil {
-			return 0, err
-		}
-		return len(line), nil
+	byID := w.names.byID.Load()
+	if byID == nil {
+		return w.to.Write(line)
 	}
-	return w.to.Write(line)
+
+	buffer, ok := w.names.buffers.Get().(*[]byte)
+	if !ok {
+		buffer = new([]byte)
+	}
+	defer w.names.buffers.Put(buffer)
+
+	*buffer = appendNamed((*buffer)[:0], line, (*byID)())
+	if _, err := w.to.Write(*buffer); err != nil {
+		return 0, err
+	}
+	return len(line), nil
 }
 
-// named replaces every word that is a known ID. A line without one is returned as it is.
-func named(line []byte, of func(id string) string) []byte {
-	var out []byte
-	kept := 0 // bytes of line already copied to out
+// appendNamed appends line with a name for every word that is a known ID.
+func appendNamed(dst, line []byte, byID map[string]string) []byte {
+	kept := 0 // bytes of line already copied to dst
 	for i := 0; i < len(line); {
 		end := i
 		for end < len(line) && wordByte(line[end]) {
 			end++
 		}
 		if end-i == idLength {
-			if name := of(string(line[i:end])); name != "" {
-				out = append(append(out, line[kept:i]...), name...)
+			if name := byID[string(line[i:end])]; name != "" {
+				dst = append(append(dst, line[kept:i]...), name...)
 				kept = end
 			}
 		}
 		i = end + 1
 	}
-	if kept == 0 {
-		return line
-	}
-	return append(out, line[kept:]...)
+	return append(dst, line[kept:]...)
 }
 
 func wordByte(b byte) bool {

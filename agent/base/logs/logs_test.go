@@ -122,7 +122,7 @@ func TestNodeIDsInLogLinesBecomeNames(t *testing.T) {
 	}
 	for _, known := range []bool{false, true} {
 		if known {
-			names.Use(func(s string) string { return map[string]string{id: "n1", other: "n2"}[s] })
+			names.Use(func() map[string]string { return map[string]string{id: "n1", other: "n2"} })
 		}
 		for _, tt := range tests {
 			out.Reset()
@@ -187,7 +187,7 @@ func TestQueueDoesNotLogAboutABrokenPipe(t *testing.T) {
 			if _, err := fmt.Fprintln(q, "a line"); err != nil {
 				t.Error(err)
 			}
-			synctest.Wait()
+			time.Sleep(2 * writePause)
 		}
 		q.Close(time.Second)
 		if writes != 3 || drops.Count() != 3 || notified != 3 {
@@ -259,4 +259,21 @@ func TestLinesGoToTheRingAsJSON(t *testing.T) {
 			t.Errorf("%s: the output is %q, want hello in that format", format, people.String())
 		}
 	}
+}
+
+func TestQueueWritesASingleLineAtOnceAndABurstTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var writes []string
+		q := NewQueue(writerFunc(func(p []byte) (int, error) { writes = append(writes, string(p)); return len(p), nil }), new(Drops))
+		for _, line := range []string{"a\n", "b\n", "c\n"} {
+			_, _ = io.WriteString(q, line)
+			synctest.Wait()
+		}
+
+		first := strings.Join(writes, "|")
+		q.Close(time.Second)
+		if all := strings.Join(writes, "|"); first != "a\n" || all != "a\n|b\nc\n" {
+			t.Errorf("the queue wrote %q at once and %q in all, want the first line, and then the others together", first, all)
+		}
+	})
 }

@@ -14,6 +14,8 @@ const (
 	// atomicWrite is how many bytes Linux writes to a pipe in one piece. If two queues share a pipe, writes up to this size are not
 	// interleaved.
 	atomicWrite = 4096
+	// writePause is the least time between two batches. Without it, an access log would cost a system call for each request.
+	writePause = 2 * time.Millisecond
 )
 
 // Drops counts the lines that queues have dropped. The zero value is ready; it is safe for concurrent use.
@@ -91,6 +93,7 @@ func (q *Queue) run() {
 		if cap(batch) > queueBytes/16 {
 			batch = nil // a burst must not hold its memory forever
 		}
+		time.Sleep(writePause)
 	}
 }
 

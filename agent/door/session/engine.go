@@ -28,6 +28,11 @@ type Engine interface {
 	HostHeader() string                         // sent to the engine as Host; "" preserves the user's
 }
 
+// Stateless is an Engine that may keep nothing for its sessions, as one that serves files.
+type Stateless interface {
+	IsStateless() bool
+}
+
 const (
 	// CallTimeout is the timeout of a control call. A call continues after its response has become useless, so that a connection that
 	// is slow to open is ready for the next call.
@@ -80,12 +85,22 @@ func (e *LocalEngine) count() int {
 	return e.sessions
 }
 
+// awaited returns how many of the engine's sessions a drain waits for. The users of a stateless engine lose nothing between requests.
+func (e *LocalEngine) awaited(sessions int) int {
+	if s, ok := e.Engine.(Stateless); ok && s.IsStateless() {
+		return min(sessions, int(e.inFlight.Load()))
+	}
+	return sessions
+}
+
 // freshRow records a session that opened so recently that some responses to placement queries do not count it; see LocalEngine.settled.
 type freshRow struct {
 	id    ID
 	door  peer.ID // the door that placed it; "" if unknown
 	stamp Stamp   // when it was placed, by that door's clock; 0 if unknown
 	at    int64   // when the row was opened, Unix nanoseconds
+
+	latest Stamp // the greatest stamp of that door in this row and the earlier ones
 }
 
 // freshLife is how long a session stays in the fresh list. It covers the oldest query that can still be useful, even if both the
@@ -149,7 +164,15 @@ func (e *LocalEngine) opened(r *Session, now int64) {
 	e.devices.add(r.deviceOf, r.asDevice(1))
 	delete(e.reserved, r.ID)
 	e.pruneFresh(now)
-	e.fresh = append(e.fresh, freshRow{r.ID, r.door, r.decided, now})
+
+	row := freshRow{id: r.ID, door: r.door, stamp: r.decided, at: now, latest: r.decided}
+	for _, f := range slices.Backward(e.fresh) {
+		if f.door == row.door {
+			row.latest = max(row.latest, f.latest)
+			break
+		}
+	}
+	e.fresh = append(e.fresh, row)
 }
 
 func (e *LocalEngine) ended(r *Session) {
@@ -182,9 +205,10 @@ func (e *LocalEngine) addDocument(document string) string {
 // pruneFresh removes old entries from the fresh list, and entries far in the future in case the clock was set back. An entry may be
 // slightly newer than now, because callers read the clock before they take the lock.
 func (e *LocalEngine) pruneFresh(now int64) {
-	e.fresh = slices.DeleteFunc(e.fresh, func(f freshRow) bool {
-		return f.at <= now-int64(freshLife) || f.at > now+int64(freshLife)
-	})
+	isStale := func(f freshRow) bool { return f.at <= now-int64(freshLife) || f.at > now+int64(freshLife) }
+	for len(e.fresh) > 0 && isStale(e.fresh[0]) {
+		e.fresh = e.fresh[1:]
+	}
 }
 
 // settled returns the session count that doors compare, and the number of recent sessions that it leaves out. It counts the
@@ -196,9 +220,18 @@ func (e *LocalEngine) settled(door peer.ID, since Stamp, now int64) (settled, re
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.pruneFresh(now)
-	for _, f := range e.fresh {
-		own := f.stamp != 0 && f.door == door
-		if own && f.stamp > since || !own && f.at > now-int64(CountLag) {
+
+	for _, f := range slices.Backward(e.fresh) {
+		isOwn, isNew := f.stamp != 0 && f.door == door, f.at > now-int64(CountLag)
+		if isOwn && !isNew && f.latest <= since { // No earlier row counts, and a burst leaves thousands.
+			break
+		}
+
+		isLeftOut := isNew
+		if isOwn {
+			isLeftOut = f.stamp > since
+		}
+		if isLeftOut {
 			recent++
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"runtime"
 	"slices"
@@ -338,5 +339,27 @@ func TestSweepUsesTheLimitsOfEachEngine(t *testing.T) {
 	tb.sweep(int64(time.Minute), func(engine string) Limits { return Limits{IdleTimeout: idle[engine]} })
 	if short.count() != 0 || long.count() != 1 {
 		t.Errorf("%d and %d sessions remain, want 0 and 1", short.count(), long.count())
+	}
+}
+
+// Sessions arrive out of the order of their stamps, and settled stops early.
+func TestReportedCountEqualsThatOfAFullScan(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	e, doors := newTestEngine(&stubEngine{}), []peer.ID{"a", "a", "b", ""}
+	now := int64(time.Hour)
+	for i := range 2000 {
+		now += random.Int64N(int64(CountLag) / 4)
+		past := func() Stamp { return Stamp(now - random.Int64N(4*int64(CountLag))) }
+		e.opened(&Session{ID: ID{byte(i), byte(i >> 8)}, door: doors[random.IntN(len(doors))], decided: past()}, now)
+
+		door, since, want := doors[random.IntN(len(doors))], past(), 0
+		for _, f := range e.fresh {
+			if f.door == door && f.stamp > since || f.door != door && f.at > now-int64(CountLag) {
+				want++
+			}
+		}
+		if _, got := e.settled(door, since, now); got != want {
+			t.Fatalf("after %d sessions, settled leaves out %d, want %d", i, got, want)
+		}
 	}
 }

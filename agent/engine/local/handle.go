@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
@@ -65,6 +66,9 @@ func (h *Handle) Restarting() bool { return h.current.Load().Restarting() }
 
 // Isolates implements session.Isolating.
 func (h *Handle) Isolates() bool { return h.current.Load().Status().Listing.Hash != 0 }
+
+// IsStateless implements session.Stateless.
+func (h *Handle) IsStateless() bool { return h.current.Load().Config().URL.Scheme == fsm.LibraryScheme }
 
 // SessionStates implements recovery.Engine.
 func (h *Handle) SessionStates(ctx context.Context, since string, each func(string, []byte, string)) (string, error) {

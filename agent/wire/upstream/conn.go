@@ -19,9 +19,10 @@ const slack = time.Second
 // exchange's sender may write while its reader reads.
 type conn struct {
 	nc   net.Conn
+	raw  io.ReadWriter // nc, with the cheaper system calls of package rawio
 	pool *Pool
 	pin  *Pin
-	peek *peeker // nil if the socket cannot be polled while idle
+	peek Quiet // nil if the connection cannot be polled while idle
 
 	shared *trunk.Stream // the underlying trunk stream, if any
 	trunk  *trunk.Trunk  // the trunk of that stream
@@ -121,7 +122,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	if err := c.armRead(); err != nil {
 		return 0, err
 	}
-	n, err := c.nc.Read(p)
+	n, err := c.raw.Read(p)
 	if n > 0 && !c.answered() {
 		if err := c.beginResponse(); err != nil {
 			return 0, err

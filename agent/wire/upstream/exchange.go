@@ -125,7 +125,7 @@ func (x *exchange) writeHead() error {
 	*b = append(x.req.appendHead((*b)[:0]), x.req.Content...)
 	err := c.armWrite(headTimeout(x.req, c.pool))
 	if err == nil {
-		_, err = c.nc.Write(*b)
+		_, err = c.raw.Write(*b)
 	}
 	if err == nil {
 		return nil

@@ -7,6 +7,12 @@ import (
 	"time"
 )
 
+// Quiet is a connection that needs no watching while it is idle.
+type Quiet interface {
+	// IsQuiet reports whether the connection is open and has nothing to read.
+	IsQuiet() bool
+}
+
 // watch is a goroutine that reads from an idle connection that cannot be polled. No response is expected, so any result other than
 // a timeout means that the connection is unusable.
 type watch struct {
@@ -43,7 +49,7 @@ func (c *conn) becomeIdle(spawn func(func()), gone func(*conn)) {
 // leaveIdle reports whether c can be reused: it is open and has no unexpected data to read.
 func (c *conn) leaveIdle() bool {
 	if c.peek != nil {
-		return c.peek.quiet()
+		return c.peek.IsQuiet()
 	}
 	return c.stopWatch()
 }

@@ -4,9 +4,5 @@ package upstream
 
 import "net"
 
-// peeker is unavailable on this system, so a goroutine watches each idle connection instead.
-type peeker struct{}
-
-func newPeeker(net.Conn) *peeker { return nil }
-
-func (p *peeker) quiet() bool { return false }
+// newPeeker returns nil, because this system cannot poll a socket. A goroutine watches each idle connection instead.
+func newPeeker(net.Conn) Quiet { return nil }

@@ -19,7 +19,7 @@ type peeker struct {
 
 // newPeeker returns nil for a connection that is not itself a socket. One that wraps
 // a socket, as TLS does, may hold bytes that the kernel knows nothing of.
-func newPeeker(nc net.Conn) *peeker {
+func newPeeker(nc net.Conn) Quiet {
 	sc, ok := nc.(syscall.Conn)
 	if !ok {
 		return nil
@@ -38,9 +38,8 @@ func (p *peeker) read(fd uintptr) {
 	p.empty = rawio.WouldBlock(err)
 }
 
-// quiet reports whether the socket is open and has nothing to read. Unexpected data makes it as unusable as a close. If quiet
-// returns false, it may have consumed a byte.
-func (p *peeker) quiet() bool {
+// IsQuiet implements Quiet. Unexpected data makes a socket as unusable as a close. If IsQuiet returns false, it may have consumed a byte.
+func (p *peeker) IsQuiet() bool {
 	p.empty = false
 	err := p.raw.Control(p.probe) // Control is used because raw.Read would fail on an expired deadline from the last exchange.
 	return err == nil && p.empty

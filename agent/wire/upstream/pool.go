@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/transport/rawio"
 )
 
 // Config says how a Pool reaches its destination. Only Dial is needed.
@@ -253,6 +254,9 @@ func (p *Pool) dial(ctx context.Context) (*conn, error) {
 		return nil, fmt.Errorf("dial: %w", err)
 	}
 	c := &conn{nc: nc, pool: p, peek: newPeeker(nc)}
+	if own, ok := nc.(Quiet); ok {
+		c.peek = own
+	}
 	if p.cfg.AnyByte {
 		c.nc = &heardConn{nc, p}
 		if tc := tcpBelow(nc); tc != nil {
@@ -261,6 +265,8 @@ func (p *Pool) dial(ctx context.Context) (*conn, error) {
 			c.peek = newPeeker(tc)
 		}
 	}
+	c.raw = rawio.NewConn(c.nc)
+
 	p.mu.Lock()
 	closed := p.closed // The pool may have been closed during the dial.
 	if !closed {

@@ -77,6 +77,7 @@ func (p *Pool) takeStream() *conn {
 		return nil
 	}
 	c := &conn{nc: &heardConn{stream, p}, shared: stream, trunk: s.trunk, pool: p, reused: true}
+	c.raw = c.nc
 	p.live[c] = struct{}{}
 	return c
 }

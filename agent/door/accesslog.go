@@ -1,6 +1,7 @@
 package door
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
@@ -16,46 +17,57 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
+	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// accessLine holds the access log fields of a request, except for its outcome. It holds only copies, because a WebSocket is logged
-// long after the memory of its request has been reused.
+// accessLine holds the access log fields of a request, except for its outcome.
 type accessLine struct {
-	method, host, path, request, document, user string
+	method, host, path, request, document, user []byte
 
 	client  netip.Addr
 	engine  peer.EngineID
 	session session.ID
 	code    string
 
-	combined *combinedLine // nil if the log format is JSON
+	// Only the combined format has these fields, and their secret query values are hidden. proto is empty for JSON.
+	target, referer, agent []byte
+	proto                  string
 }
 
-// combinedLine holds the fields that only the combined log format has.
-type combinedLine struct {
-	target         string // the request target, with secret query values hidden
-	proto          string
-	referer, agent string // secret query values are hidden here too
+// accessLine returns the access log fields of a request that has ended with a. They are valid as long as the request is.
+func (r *request) accessLine(a *result) accessLine {
+	keep := func(b []byte) []byte {
+		begin := len(r.scratch)
+		r.scratch = b
+		return r.scratchSince(begin)
+	}
+
+	line := accessLine{
+		method: r.Method, host: r.client.host, request: r.id, document: r.document, user: r.user,
+		client: r.client.addr.IP, engine: a.engine, session: a.session, code: a.code,
+	}
+	line.path = keep(appendReadable(r.scratch, r.wholePath()))
+	if r.set.AccessFormat != AccessCombined {
+		return line
+	}
+
+	target := keep(r.AppendTarget(append(r.scratch, r.prefix...)))
+	referer, _ := r.Get("referer")
+	agent, _ := r.Get("user-agent")
+	line.target = keep(r.set.appendRedacted(r.scratch, target))
+	line.referer = keep(r.set.appendRedacted(r.scratch, referer))
+	line.agent = keep(r.set.appendRedacted(r.scratch, agent))
+	line.proto = r.protocol()
+	return line
 }
 
-// accessLine copies the access log fields out of the request.
-func (r *request) accessLine(engine peer.EngineID, session session.ID) *accessLine {
-	a := &accessLine{
-		method: string(r.Method), path: unescapedPath(r.wholePath()), request: string(r.id), document: string(r.document),
-		host: string(r.client.host), user: string(r.user), client: r.client.addr.IP, engine: engine, session: session,
+// clone returns a copy that outlives the request, for a WebSocket.
+func (a accessLine) clone() *accessLine {
+	for _, field := range []*[]byte{&a.method, &a.host, &a.path, &a.request, &a.document, &a.user, &a.target, &a.referer, &a.agent} {
+		*field = bytes.Clone(*field)
 	}
-	if r.set.AccessFormat == AccessCombined {
-		field := func(name string) string {
-			v, _ := r.Get(name)
-			return r.set.redacted(string(v))
-		}
-		a.combined = &combinedLine{
-			target: r.set.redacted(string(r.prefix) + string(r.AppendTarget(nil))), proto: r.protocol(),
-			referer: field("referer"), agent: field("user-agent"),
-		}
-	}
-	return a
+	return &a
 }
 
 // protocol returns the client's HTTP version.
@@ -69,27 +81,31 @@ func (r *request) protocol() string {
 	return "HTTP/1.1"
 }
 
-// writeAccess writes the access log line of a finished request.
-func (d *Door) writeAccess(a *accessLine, status int, bytes int64, took time.Duration) {
-	if a.combined != nil && d.cfg.AccessOut != nil {
-		line := a.combined.format(a, d.wall().Add(-took), status, bytes)
+// writeAccess writes the access log line of a finished request, whose response had a body of size bytes.
+func (d *Door) writeAccess(a *accessLine, status int, size int64, took time.Duration) {
+	buffer := gatherBuffers.Get().(*[gatherSize + gatherSlack]byte)
+	defer gatherBuffers.Put(buffer)
+
+	if a.proto != "" && d.cfg.AccessOut != nil {
+		line := a.appendCombined(buffer[:0], d.wall().Add(-took), status, size)
 		_, _ = d.cfg.AccessOut.Write(line) // a failure to write the log cannot be reported anywhere
 		return
 	}
-	e := d.cfg.AccessLog.Info().Str(logs.Method, a.method).Str(logs.Path, a.path).
-		Int(logs.Status, status).Int64(fieldLogBytes, bytes).Int64(logs.Duration, took.Milliseconds())
-	e = e.Str(fieldLogHost, a.host).Str(fieldLogRequest, a.request)
+
+	e := d.cfg.AccessLog.Info().Bytes(logs.Method, a.method).Bytes(logs.Path, a.path).
+		Int(logs.Status, status).Int64(fieldLogBytes, size).Int64(logs.Duration, took.Milliseconds())
+	e = e.Bytes(fieldLogHost, a.host).Bytes(fieldLogRequest, a.request)
 	if a.client.IsValid() {
-		e = e.Str(fieldLogClient, a.client.String())
+		e = e.Bytes(fieldLogClient, a.client.AppendTo(buffer[:0]))
 	}
 	if a.engine != "" {
-		e = e.Str(logs.Engine, string(a.engine)).Str(logs.Session, a.session.Short())
+		e = e.Str(logs.Engine, string(a.engine)).Hex(logs.Session, a.session[:8])
 	}
-	if a.user != "" {
-		e = e.Str(fieldLogUser, a.user)
+	if len(a.user) > 0 {
+		e = e.Bytes(fieldLogUser, a.user)
 	}
-	if a.document != "" {
-		e = e.Str(logs.Document, a.document)
+	if len(a.document) > 0 {
+		e = e.Bytes(logs.Document, a.document)
 	}
 	if a.code != "" {
 		e = e.Str(fieldLogCode, a.code)
@@ -97,10 +113,9 @@ func (d *Door) writeAccess(a *accessLine, status int, bytes int64, took time.Dur
 	e.Msg("request")
 }
 
-// format returns a line in the combined format of Apache httpd (mod_log_config), followed by the request ID and the host: client, -, user,
-// [time], "request", status, bytes, "referer", "user agent", ID, host.
-func (c *combinedLine) format(a *accessLine, began time.Time, status int, bytes int64) []byte {
-	b := make([]byte, 0, 256)
+// appendCombined appends a line in the combined format of Apache httpd (mod_log_config), followed by the request ID and the host: client,
+// -, user, [time], "request", status, bytes, "referer", "user agent", ID, host.
+func (a *accessLine) appendCombined(b []byte, began time.Time, status int, size int64) []byte {
 	if a.client.IsValid() {
 		b = a.client.AppendTo(b)
 	} else {
@@ -109,30 +124,32 @@ func (c *combinedLine) format(a *accessLine, began time.Time, status int, bytes 
 	b = append(b, " - "...)
 	b = appendWord(b, a.user)
 	b = began.AppendFormat(append(b, ' '), "[02/Jan/2006:15:04:05 -0700]")
+
 	b = append(b, ` "`...)
 	b = appendLogged(b, a.method, false)
-	b = appendLogged(append(b, ' '), c.target, false)
-	b = appendLogged(append(b, ' '), c.proto, false)
+	b = appendLogged(append(b, ' '), a.target, false)
+	b = append(append(b, ' '), a.proto...)
 	b = strconv.AppendInt(append(b, `" `...), int64(status), 10)
-	b = strconv.AppendInt(append(b, ' '), bytes, 10)
-	b = appendQuoted(append(b, ' '), c.referer)
-	b = appendQuoted(append(b, ' '), c.agent)
+	b = strconv.AppendInt(append(b, ' '), size, 10)
+
+	b = appendQuoted(append(b, ' '), a.referer)
+	b = appendQuoted(append(b, ' '), a.agent)
 	b = appendWord(append(b, ' '), a.request)
 	b = appendWord(append(b, ' '), a.host)
 	return append(b, '\n')
 }
 
-func appendQuoted(b []byte, s string) []byte {
+func appendQuoted(b, s []byte) []byte {
 	b = append(b, '"')
-	if s == "" {
+	if len(s) == 0 {
 		b = append(b, '-')
 	}
 	return append(appendLogged(b, s, false), '"')
 }
 
 // appendWord appends a field without quotes.
-func appendWord(b []byte, s string) []byte {
-	if s == "" {
+func appendWord(b, s []byte) []byte {
+	if len(s) == 0 {
 		return append(b, '-')
 	}
 	return appendLogged(b, s, true)
@@ -140,10 +157,10 @@ func appendWord(b []byte, s string) []byte {
 
 // appendLogged appends untrusted text so that it cannot end a field or a line. Like httpd, it escapes quotes, backslashes and
 // everything that is not printable ASCII.
-func appendLogged(b []byte, s string, word bool) []byte {
+func appendLogged(b, s []byte, word bool) []byte {
 	const digits = "0123456789abcdef"
-	for i := range len(s) {
-		switch c := s[i]; {
+	for _, c := range s {
+		switch {
 		case c == '"' || c == '\\':
 			b = append(b, '\\', c)
 		case c < ' ' || c > '~' || c == ' ' && word:
@@ -158,40 +175,49 @@ func appendLogged(b []byte, s string, word bool) []byte {
 // hidden replaces a redacted value in the access log.
 const hidden = "REDACTED"
 
-// redacted returns a request target or URL as it may be logged. Sign-in parameters are always redacted, regardless of the settings.
-func (s *Settings) redacted(text string) string {
-	names := s.Redact
-	// The sign-in pages get credentials in the query. The URL is decoded first, because the door accepts their paths in any spelling.
-	if strings.Contains(strings.ToLower(unescapedPath([]byte(text))), s.OwnPath+signin.SignInPath) {
-		names = append([]string{"answer", "ask", "code", "relaystate", "samlresponse", "state"}, names...)
+// signInSecrets are the query parameters in which the sign-in pages get credentials.
+var signInSecrets = []string{"answer", "ask", "code", "relaystate", "samlresponse", "state"}
+
+// appendRedacted appends a request target or URL as it may be logged, with the values of the query parameters in s.Redact hidden. Those
+// of sign-in are always hidden. All other bytes are unchanged.
+func (s *Settings) appendRedacted(dst, text []byte) []byte {
+	mark := bytes.IndexByte(text, '?')
+	if mark < 0 {
+		return append(dst, text...)
 	}
-	return redacted(text, names)
+
+	// The URL is decoded first, because the door accepts the paths of the sign-in pages in any spelling.
+	decoded := appendReadable(dst, text)
+	isSignIn := http1.IndexFold(decoded[len(dst):], s.OwnPath+signin.SignInPath) >= 0
+
+	dst = append(decoded[:len(dst)], text[:mark+1]...)
+	for query := text[mark+1:]; len(query) > 0; {
+		end := bytes.IndexAny(query, "&;") // Some engines also end a pair with a semicolon, so a secret parameter may follow one.
+		if end < 0 {
+			end = len(query)
+		}
+
+		name, _, hasValue := bytes.Cut(query[:end], []byte("="))
+		isSecret := isNamed(name, s.Redact) || isSignIn && isNamed(name, signInSecrets)
+		if hasValue && isSecret {
+			dst = append(append(dst, name...), "="+hidden...)
+		} else {
+			dst = append(dst, query[:end]...)
+		}
+
+		next := min(end+1, len(query))
+		dst, query = append(dst, query[end:next]...), query[next:]
+	}
+	return dst
 }
 
-// redacted returns a copy of a request target or URL in which the values of the named query parameters are hidden. names must be
-// lowercase. Parameter names are compared decoded and case-insensitively, as engines may read them. All other bytes are unchanged.
-func redacted(s string, names []string) string {
-	before, query, found := strings.Cut(s, "?")
-	if !found {
-		return strings.Clone(s)
+// isNamed reports whether an engine might read a query parameter's name as one of the lowercase names.
+func isNamed(name []byte, names []string) bool {
+	// Most names need no decoding, which would allocate.
+	if http1.IsToken(name) && !bytes.ContainsAny(name, "%+") {
+		return slices.ContainsFunc(names, func(secret string) bool { return http1.EqualFold(name, secret) })
 	}
-	var b strings.Builder
-	b.WriteString(before)
-	b.WriteByte('?')
-	for len(query) > 0 {
-		pair, end := query, ""
-		// Some engines also end a pair with a semicolon, so a secret parameter may follow one.
-		if i := strings.IndexAny(query, "&;"); i >= 0 {
-			pair, end = query[:i], query[i:i+1]
-		}
-		query = query[len(pair)+len(end):]
-		if name, _, ok := strings.Cut(pair, "="); ok && slices.Contains(names, plainName(name)) {
-			pair = name + "=" + hidden
-		}
-		b.WriteString(pair)
-		b.WriteString(end)
-	}
-	return b.String()
+	return slices.Contains(names, plainName(string(name)))
 }
 
 // plainName decodes and lowercases a parameter name, as an engine might.
@@ -206,14 +232,15 @@ func plainName(name string) string {
 	return strings.ToLower(strings.TrimSpace(name))
 }
 
-// unescapedPath decodes a path for logging. It returns a malformed path unchanged.
-func unescapedPath(raw []byte) string {
-	path, err := url.PathUnescape(string(raw))
-	if err != nil {
-		return string(raw)
+// appendReadable appends a path decoded, for logging. It appends a malformed one unchanged.
+func appendReadable(dst, path []byte) []byte {
+	if !wellEscaped(path) {
+		return append(dst, path...)
 	}
-	return path
+	return appendUnescaped(dst, path, false)
 }
+
+func unescapedPath(raw []byte) string { return string(appendReadable(nil, raw)) }
 
 // maxRequestID limits the length of an ID from a trusted proxy.
 const maxRequestID = 128

@@ -29,10 +29,14 @@ func TestSignInParametersAreAlwaysRedacted(t *testing.T) {
 		"https://wiki.example/usher/sign-in/finish?answer=s": "https://wiki.example/usher/sign-in/finish?answer=REDACTED",
 		"/doc/survey?answer=42":                              "/doc/survey?answer=42",
 	} {
-		if got := s.redacted(in); got != want {
+		if got := string(s.appendRedacted(nil, []byte(in))); got != want {
 			t.Errorf("redacted(%q) = %q, want %q", in, got, want)
 		}
 	}
+}
+
+func redacted(text string, names []string) []byte {
+	return (&Settings{OwnPath: ownPath, Redact: names}).appendRedacted(nil, []byte(text))
 }
 
 func TestRedactionHidesNamedParametersInAnySpelling(t *testing.T) {
@@ -55,7 +59,7 @@ func TestRedactionHidesNamedParametersInAnySpelling(t *testing.T) {
 		"/a?%zz=1&token=s":             "/a?%zz=1&token=REDACTED",
 		"/token=s?x":                   "/token=s?x",
 	} {
-		if got := redacted(in, names); got != want {
+		if got := string(redacted(in, names)); got != want {
 			t.Errorf("redacted(%q) = %q, want %q", in, got, want)
 		}
 	}
@@ -63,13 +67,15 @@ func TestRedactionHidesNamedParametersInAnySpelling(t *testing.T) {
 
 func TestCombinedLogLineEscapesUntrustedText(t *testing.T) {
 	began := time.Date(2026, 3, 1, 13, 5, 9, 0, time.FixedZone("", 3600))
-	a := accessLine{method: "GET", host: "a.test", request: "id-1", user: `a b"c`, client: netip.MustParseAddr("2001:db8::1")}
-	c := combinedLine{target: `/x?q="\`, proto: "HTTP/1.1", agent: "Mozilla/5.0 (é)\n", referer: ""}
+	a := accessLine{
+		method: []byte("GET"), host: []byte("a.test"), request: []byte("id-1"), user: []byte(`a b"c`), client: netip.MustParseAddr("2001:db8::1"),
+		target: []byte(`/x?q="\`), proto: "HTTP/1.1", agent: []byte("Mozilla/5.0 (é)\n"),
+	}
 	want := `2001:db8::1 - a\x20b\"c [01/Mar/2026:13:05:09 +0100] "GET /x?q=\"\\ HTTP/1.1" 200 12 "-" "Mozilla/5.0 (\xc3\xa9)\x0a" id-1 a.test` + "\n"
-	if got := string(c.format(&a, began, 200, 12)); got != want {
+	if got := string(a.appendCombined(nil, began, 200, 12)); got != want {
 		t.Errorf("format returned\n%swant\n%s", got, want)
 	}
-	if got := string(new(combinedLine).format(&accessLine{}, began, 0, 0)); !combinedForm.MatchString(got) {
+	if got := string(new(accessLine).appendCombined(nil, began, 0, 0)); !combinedForm.MatchString(got) {
 		t.Errorf("format of an empty entry = %s, want a valid combined line", got)
 	}
 }
@@ -84,12 +90,12 @@ func FuzzCombinedLine(f *testing.F) {
 			return
 		}
 		names := []string{"token"}
-		a := accessLine{method: method, user: user, request: id, host: user}
-		c := combinedLine{
+		a := accessLine{
+			method: []byte(method), user: []byte(user), request: []byte(id), host: []byte(user),
 			target: redacted(target+"?token="+secret, names), proto: "HTTP/1.1",
-			referer: redacted(referer+"?ToKeN="+secret+"&b", names), agent: agent,
+			referer: redacted(referer+"?ToKeN="+secret+"&b", names), agent: []byte(agent),
 		}
-		line := c.format(&a, time.Unix(0, 0), 200, 1)
+		line := a.appendCombined(nil, time.Unix(0, 0), 200, 1)
 		if !combinedForm.Match(line) {
 			t.Fatalf("format = %q, want a valid combined line", line)
 		}

@@ -23,8 +23,8 @@ import (
 // fastPath proxies a request of an open session to a healthy engine without allocating. It makes no decisions. If one is needed,
 // before or after the request was sent, it hands the parsed request and any failure to the slow path.
 //
-// This file selects the requests and writes their headers. fastpath_exchange.go and fastpath_body.go send the request and copy the
-// response.
+// This file selects the requests and writes their headers. fastpath_exchange.go sends them, and fastpath_head.go and fastpath_body.go
+// copy the response.
 type fastPath struct {
 	d *Door
 	c *serve.Conn
@@ -41,12 +41,14 @@ type fastPath struct {
 	opens    bool                 // the request may be the session's first for its document; set on the owner only
 	pausing  bool                 // the response has begun, and the door is waiting for more of it
 
-	sentAt  time.Time // when the request was sent to a local engine
-	attempt attempt   // what that engine has done with it
-	sent    []byte    // the request as it is written to the engine or owner
-	head    int       // length of the header section in sent
-	out     []byte    // write buffer of the response; nil until that begins
-	caching []byte    // the engine's Cache-Control value, if the response must be private
+	sentAt  time.Time   // when the request was sent; zero until then
+	attempt attempt     // what that engine has done with it
+	sent    []byte      // the request as it is written to the engine or owner
+	head    int         // length of the header section in sent
+	out     []byte      // write buffer of the response; nil until that begins
+	form    bodyForm    // of the response
+	gzip    *compressor // nil unless the response is compressed
+	caching []byte      // the engine's Cache-Control value, if the response must be private
 	result  result
 	cause   error            // why the response was truncated
 	failure *session.Failure // for the slow path; nil when no engine can have seen the request
@@ -109,7 +111,9 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 	if done {
 		d.metrics.fastPath.Inc()
 		x.logBroken()
-		x.result.engine, x.result.session = b.Engine, b.Session
+		if !x.sentAt.IsZero() { // Otherwise the client has not sent its body.
+			x.result.engine, x.result.session = b.Engine, b.Session
+		}
 		r.rememberCookies(cookie.Token{Session: b.Session, Engine: inCookie, Issued: b.Issued, Moves: b.Moves, User: b.User})
 		d.recordResult(r, &x.result)
 	}
@@ -128,10 +132,6 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	case most > 0 && r.ContentLength > most: // the slow path responds with 413
 		return balancer.Binding{}, false
 	case d.mayNeedHome(r.document): // only the slow path checks that this node may write the document's files
-		return balancer.Binding{}, false
-	case set.Compress && (r.acceptsGzip() || r.hasMarkedTag()): // only the slow path compresses responses and restores their ETags
-		return balancer.Binding{}, false
-	case set.AccessLog == AccessAll, r.sampled: // Logging the request allocates memory anyway, so the fast path would gain little.
 		return balancer.Binding{}, false
 	// With a session per document, the engine's cookies must be renamed, which only the slow path does.
 	case set.Session.Scope != ScopeBrowser:

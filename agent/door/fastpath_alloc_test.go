@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"math"
 	"net"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/peers"
@@ -310,6 +312,32 @@ func TestFastPathAllocatesNothing(t *testing.T) {
 				if n := v.allocations(); n > 0 {
 					t.Errorf("%s: %v allocations for a request, want none", where, n)
 				}
+			}
+		})
+	}
+}
+
+func TestLoggingAndCompressionAllocateNothing(t *testing.T) {
+	testtier.SkipUnderRace(t, "the race detector allocates memory")
+	names := new(logs.Names)
+	byID := map[string]string{strings.Repeat("b", 16): "node-b"}
+	names.Use(func() map[string]string { return byID })
+	log, err := logs.New(names.Writer(io.Discard), logs.JSON, new(logs.Level), nil)
+	testkit.OK(t, err)
+
+	for _, format := range []AccessFormat{AccessJSON, AccessCombined} {
+		settings := DefaultSettings()
+		settings.AccessLog, settings.AccessFormat, settings.Redact, settings.Compress = AccessAll, format, []string{"token"}, true
+		t.Run(string(format), func(t *testing.T) {
+			p := newPairWith(t, func(c *Config) {
+				c.Settings, c.AccessLog, c.AccessOut = func() *Settings { return settings }, log, io.Discard
+			})
+
+			v := p.visitorWith(t, 1, "", "Accept-Encoding: gzip\r\nIf-None-Match: W/\"1-usher-gzip\"\r\nReferer: http://app/?token=s\r\n")
+			v.request = bytes.Replace(v.request, []byte("/x "), []byte("/K%C3%A4se?year=2026&Token=s "), 1)
+			v.visit()
+			if n := v.allocations(); n > 0 {
+				t.Errorf("%v allocations for a request, want none", n)
 			}
 		})
 	}

@@ -1,6 +1,7 @@
 package door
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -16,22 +17,24 @@ import (
 )
 
 // copy sends the response body after the headers in x.out. It leaves the last bytes in x.out.
-func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
+func (x *fastPath) copy(w *upstream.BorrowedConn) error {
 	r, limit := w.Reader(), serve.Ticks(x.r.bodyIdle())
+	isVerbatim := x.form != bodyChunked && x.gzip == nil
 	for {
 		// Hand a large body to x.large, because the reader's small buffer would split it into many system calls.
-		if form != bodyChunked && r.Remaining() >= largeBody {
+		if isVerbatim && r.Remaining() >= largeBody {
 			w.Received(int(min(r.Remaining(), 1<<30)))
 			if err := x.large(w); err != nil {
 				return err
 			}
 		}
+
 		p, err := r.TryBody()
 		if p == nil && err == nil && r.ReadAvailable() { // more of the body has arrived, so read it before sending anything
 			continue
 		}
 		if p == nil && err == nil { // the engine has paused: send what is buffered
-			if err := x.flush(limit); err != nil {
+			if err := cmp.Or(x.gzip.flush(), x.flush(limit)); err != nil {
 				return err
 			}
 			if !x.awaitEngine() {
@@ -40,40 +43,72 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 			p, err = r.ReadBody()
 			x.pausing = err != nil
 		}
+
 		switch {
 		case errors.Is(err, io.EOF):
-			if form == bodyChunked {
-				x.appendLast(r.Trailer())
-			}
-			return nil
+			return x.endBody(r.Trailer())
 		case err != nil:
+			_ = x.gzip.flush() // The client gets what has arrived; err is the cause to report.
 			return fmt.Errorf("read body: %w", err)
-		case form == bodyChunked:
-			x.out = http1.AppendChunk(x.out, p)
-		case len(p) >= largeBody: // write a large piece directly instead of copying it into x.out
-			if !x.c.Await(limit) {
-				return errCutShort
-			}
-			_, err := x.c.WriteBoth(x.out, p)
-			if x.out = x.out[:0]; err != nil { // empty x.out even on error, so that no byte is sent twice
-				return &clientError{err}
-			}
+		case x.gzip != nil:
+			err = x.gzip.write(p)
 		default:
-			x.out = append(x.out, p...)
+			err = x.put(p, limit)
 		}
-		x.result.bytes += int64(len(p))
+		if err != nil {
+			return err
+		}
 		w.Received(len(p))
+
 		// Flush x.out once it holds gatherSize bytes. Two cases need no flush, because another write follows at once: at the end of the
-		// body the caller sends x.out, and if a large unchunked rest remains, x.large sends x.out with the first piece of it.
-		if len(x.out) >= gatherSize && !r.BodyDone() && (form == bodyChunked || r.Remaining() < largeBody) {
+		// body the caller sends x.out, and if a large verbatim rest remains, x.large sends x.out with the first piece of it.
+		isLargeNext := isVerbatim && r.Remaining() >= largeBody
+		if len(x.out) >= gatherSize && !r.BodyDone() && !isLargeNext {
 			if err := x.flush(limit); err != nil {
 				return err
 			}
 		}
-		if form != bodyChunked && r.BodyDone() {
+		if isVerbatim && r.BodyDone() {
 			return nil
 		}
 	}
+}
+
+// put adds a piece to the body that the client gets.
+func (x *fastPath) put(p []byte, limit int64) error {
+	switch {
+	case x.form == bodyChunked:
+		x.out = http1.AppendChunk(x.out, p)
+	case len(p) >= largeBody: // write a large piece directly instead of copying it into x.out
+		if !x.c.Await(limit) {
+			return errCutShort
+		}
+		_, err := x.c.WriteBoth(x.out, p)
+		x.out = x.out[:0] // even on error, so that no byte is sent twice
+		if err != nil {
+			return &clientError{err}
+		}
+	default:
+		x.out = append(x.out, p...)
+	}
+
+	x.result.bytes += int64(len(p))
+	return nil
+}
+
+// compressedBody is the fast path as the destination of its compressor.
+type compressedBody fastPath
+
+// Write implements io.Writer. A compressor writes up to 64 KiB in a row, which would outgrow x.out.
+func (b *compressedBody) Write(p []byte) (int, error) {
+	x := (*fastPath)(b)
+	limit := serve.Ticks(x.r.bodyIdle())
+	if len(x.out) >= gatherSize {
+		if err := x.flush(limit); err != nil {
+			return 0, err
+		}
+	}
+	return len(p), x.put(p, limit)
 }
 
 // awaitEngine starts the idle timer for the next part of the engine's response.
@@ -120,8 +155,14 @@ func (x *fastPath) writeEnd() error {
 	return nil
 }
 
-// appendLast appends the last chunk and the trailers that may be forwarded.
-func (x *fastPath) appendLast(f *http1.Fields) {
+// endBody appends what follows a whole body: the end of the gzip stream, the last chunk, and those trailers f that may be forwarded.
+func (x *fastPath) endBody(f *http1.Fields) error {
+	err := x.gzip.end(true)
+	x.gzip = nil
+	if err != nil || x.form != bodyChunked {
+		return err
+	}
+
 	x.out = http1.AppendLastChunk(x.out)
 	for i := range f.Len() {
 		if name := f.Name(i); !f.HopByHop(i) && !proxyAuth(name) && !foldedPrefix(name, "x-usher-") {
@@ -129,6 +170,7 @@ func (x *fastPath) appendLast(f *http1.Fields) {
 		}
 	}
 	x.out = http1.AppendEnd(x.out)
+	return nil
 }
 
 // largeBody is the size from which a body is copied in pieces larger than the Reader's buffer.

@@ -83,10 +83,10 @@ func (x *fastPath) exchange(w *upstream.BorrowedConn, limit int64) bool {
 		return done
 	}
 	x.recordOutcome(circuit.Answered, circuit.Source{})
+	x.result.isStarting = resp.Status >= http.StatusInternalServerError && resp.Find("x-usher-waiting", 0) >= 0
 	if x.engine != nil {
 		x.engine.NoteResponse(resp.Status)
-		x.attempt.status = resp.Status
-		x.attempt.isStarting = resp.Status >= http.StatusInternalServerError && resp.Find("x-usher-waiting", 0) >= 0
+		x.attempt.status, x.attempt.isStarting = resp.Status, x.result.isStarting
 	}
 	// Only another agent may refuse a request, so the same response from a local engine is not treated as a refusal.
 	if x.row == nil && refuses(resp) {
@@ -124,14 +124,20 @@ func (x *fastPath) takeBody() bool {
 		}
 		x.c.Work(0)
 		x.cause = &clientError{err}
+		x.c.EndAfter()
 		if x.c.Revive() { // the wait timed out, so the client is still there to receive a 408
 			x.cause = nil
-			x.c.Fail(&http1.Error{Status: http.StatusRequestTimeout, Reason: page.BodyStalledReason})
-			x.result.status = http.StatusRequestTimeout
+			x.c.Handle(x.r.Request, http.HandlerFunc(x.refuseStalled))
 		}
-		x.c.EndAfter()
 		return false
 	}
+}
+
+func (x *fastPath) refuseStalled(w http.ResponseWriter, r *http.Request) {
+	p := x.d.newReply(w, r, x.r)
+	x.d.metrics.refuse(page.BodyStalled.Code)
+	p.page(page.BodyStalled)
+	x.result.status, x.result.bytes, x.result.code = p.status, p.bytes, page.BodyStalled.Code
 }
 
 // awaitHead sends the request in x.sent and reads the response's header section, each within limit ticks. The time is measured as work
@@ -271,10 +277,14 @@ func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) 
 	buffer := gatherBuffers.Get().(*[gatherSize + gatherSlack]byte)
 	defer gatherBuffers.Put(buffer)
 
-	form := x.form(framing)
-	b := x.appendResponseHead(buffer[:0], resp)
-	x.out = x.appendFraming(b, resp, form)
-	err := x.copy(w, form)
+	b := x.appendOwnFields(x.appendResponseHead(buffer[:0], resp), resp)
+	if x.r.compresses() {
+		b = x.compress(b, resp)
+	}
+	x.form = x.formOf(framing)
+	x.out = x.appendFraming(b, resp)
+	err := x.copy(w)
+	_ = x.gzip.end(false) // A whole body has already ended its stream.
 	if !x.c.Detach(serve.Ticks(x.r.bodyIdle())) && err == nil {
 		err = errCutShort
 	}
@@ -309,118 +319,6 @@ func (x *fastPath) late() error {
 		return &upstream.TimeoutError{Phase: upstream.PhaseBody}
 	}
 	return &clientError{os.ErrDeadlineExceeded}
-}
-
-// bodyForm is the framing of the response body sent to the client.
-type bodyForm uint8
-
-const (
-	bodyAsIs    bodyForm = iota // with Content-Length, or no body
-	bodyChunked                 // chunked by the door
-	bodyToClose                 // ended by closing the connection
-)
-
-// form chooses the framing as net/http does.
-func (x *fastPath) form(f http1.Framing) bodyForm {
-	switch {
-	case f.Kind == http1.NoBody, f.Kind == http1.Sized:
-		return bodyAsIs
-	case x.r.Minor > 0:
-		return bodyChunked
-	}
-	x.c.EndAfter()
-	return bodyToClose
-}
-
-// appendResponseHead appends the status line and the headers of the response.
-func (x *fastPath) appendResponseHead(dst []byte, resp *http1.Response) []byte {
-	dst, _ = http1.AppendStatusLine(dst, resp.Status, http.StatusText(resp.Status)) // the parser has validated the status
-	f := &resp.Fields
-	edits := x.r.set.Application.Answer // the configured header changes, which both the owner and the entry door apply
-	private, translates := x.keepsPrivate(), x.r.translatesPaths()
-	rewrites := x.r.set.Rewrite != nil || translates
-	x.caching = nil
-	for i := range f.Len() {
-		if f.HopByHop(i) {
-			continue
-		}
-		name := f.Name(i)
-		switch len(name) { // comparing lengths first spares most headers the comparison of names
-		case 7:
-			if http1.EqualFold(name, "trailer") {
-				continue
-			}
-		case 10:
-			// An engine must not set the cookies of sign-in or the console.
-			if http1.EqualFold(name, "set-cookie") && setsReserved(f.Value(i)) {
-				continue
-			}
-		case 13:
-			if private && http1.EqualFold(name, cacheControl) {
-				x.caching = joinDirectives(x.caching, f.Value(i))
-				continue
-			}
-			// Forward the owner's error code. The owner has stripped any such header that the engine sent.
-			if x.row == nil && http1.EqualFold(name, "x-usher-error") {
-				dst = f.AppendTo(dst, i)
-				continue
-			}
-		case 14:
-			if http1.EqualFold(name, "content-length") { // skip it here, because appendFraming writes it
-				continue
-			}
-		}
-		// Drop the headers that are not meant for users, and those that appendFraming supersedes.
-		if proxyAuth(name) || foldedPrefix(name, "x-usher-") ||
-			len(edits) > 0 && changes(edits, name) || private && isForCaches(name) {
-			continue
-		}
-		if rewrites && (namesAddress(name) || translates && isLink(name)) {
-			if out, ok := x.appendRewritten(dst, name, f.Value(i), f.Find("set-cookie", 0) >= 0); ok {
-				dst = out
-				continue
-			}
-		}
-		dst = f.AppendTo(dst, i)
-	}
-	return dst
-}
-
-// keepsPrivate reports whether this door must mark the response as private. Only the entry door does so.
-func (x *fastPath) keepsPrivate() bool { return x.r.conn.agent == "" && x.r.set.private() }
-
-// appendFraming appends the framing headers and the door's own headers, and ends the header section.
-func (x *fastPath) appendFraming(dst []byte, resp *http1.Response, form bodyForm) []byte {
-	switch {
-	case form == bodyChunked:
-		dst = append(dst, "Transfer-Encoding: chunked\r\n"...)
-	case form == bodyAsIs && resp.ContentLength >= 0 && resp.Status != http.StatusNoContent: // a 204 has no length (RFC 9110 8.6)
-		dst = http1.AppendLength(dst, resp.ContentLength)
-	}
-	dst = appendChanges(dst, x.r.set.Application.Answer)
-	if policy := x.r.enginePolicy(resp.Status); policy != "" {
-		dst = append(append(append(dst, page.HeaderCSP+": "...), policy...), '\r', '\n')
-	}
-	if x.keepsPrivate() {
-		dst = appendPrivate(dst, x.caching)
-	}
-	if resp.Find("date", 0) < 0 {
-		dst = x.d.date.Append(dst, x.d.wall())
-	}
-	if x.r.set.ShowNode && x.r.conn.agent == "" {
-		dst = append(append(dst, fieldNode+": "...), x.nodeName...)
-		dst = append(dst, '\r', '\n')
-	}
-	if x.r.client.secure && x.r.set.HSTS > 0 && resp.Find("strict-transport-security", 0) < 0 {
-		dst = append(x.r.set.appendHSTS(append(dst, fieldHSTS+": "...)), '\r', '\n')
-	}
-	switch {
-	case x.c.LastAnswer():
-		dst = append(dst, "Connection: close\r\n"...)
-	case x.r.Minor == 0: // an HTTP/1.0 client would otherwise assume that the connection closes
-		dst = append(dst, "Connection: keep-alive\r\n"...)
-	}
-	return http1.AppendEnd(dst)
 }
 
 // authenticatesConnection reports whether a response offers connection-based authentication (NTLM or Negotiate).

@@ -35,22 +35,23 @@ type result struct {
 	code    string        // the door's error code; "" for an engine's response
 	engine  peer.EngineID // the engine that responded or was tried last
 	session session.ID
+
+	isStarting bool // see attempt
 }
 
 // recordResult records a user's finished request in the metrics and, if the settings say so, in the access log.
 func (d *Door) recordResult(r *request, a *result) {
 	took := d.cfg.Now().Sub(r.began)
 	isAbandoned := a.status == 0 && r.waitedInVain(took)
-	hasFailed := a.status >= http.StatusInternalServerError || a.isCut || isAbandoned
+	hasFailed := isServerError(a.status, a.isStarting) || a.isCut || isAbandoned
 
 	d.metrics.countResponse(a.status, took, hasFailed)
 	if a.status != http.StatusSwitchingProtocols { // the duration of a WebSocket is not a response time
 		d.metrics.applications.Record(r.set.Application.Name, took, hasFailed)
 	}
 	if r.logged(a.status, a.broken) {
-		line := r.accessLine(a.engine, a.session)
-		line.code = a.code
-		d.writeAccess(line, a.status, a.bytes, took)
+		line := r.accessLine(a)
+		d.writeAccess(&line, a.status, a.bytes, took)
 	}
 }
 

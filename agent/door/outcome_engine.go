@@ -57,12 +57,11 @@ func recordAttempt(e *session.LocalEngine, r *request, a *attempt) {
 
 // fault returns how the engine has failed the attempt, or 0 if it has not.
 func (a *attempt) fault(r *request) peer.Fault {
-	isError := a.status >= http.StatusInternalServerError && !a.isStarting
 	// Anyone can ask for a page that does not exist, but the start page must, unless the application is an API.
 	lacksStartPage := session.IsRefusal(a.status) && r.asksForStartPage() && !a.mayBeScanner(r)
 
 	switch {
-	case isError, lacksStartPage:
+	case isServerError(a.status, a.isStarting), lacksStartPage:
 		return peer.Fault(a.status) //nolint:gosec // it has three digits
 	case a.status != 0 && a.isCut:
 		return peer.FaultCut
@@ -74,6 +73,11 @@ func (a *attempt) fault(r *request) peer.Fault {
 		return peer.FaultNoResponse
 	}
 	return 0
+}
+
+// isServerError reports whether a response is a failure of its engine and its application. The page for a starting document is none.
+func isServerError(status int, isStarting bool) bool {
+	return status >= http.StatusInternalServerError && !isStarting
 }
 
 // gotNoResponse holds for at most one attempt of a request, however many it makes on an engine that closes its connections.

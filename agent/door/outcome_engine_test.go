@@ -124,7 +124,7 @@ func engineCases() map[string]outcomeCase {
 		"served":              {sees: "200", requests: 1},
 		"a missing page":      {engine: respond(404), sees: "404", requests: 1},
 		"an error":            {engine: respond(500), sees: "500", requests: 1, failures: 1},
-		"a starting document": {engine: respond(503, "X-Usher-Waiting", "1"), sees: "503", requests: 1},
+		"a starting document": {engine: respond(503, "X-Usher-Waiting", "1"), sees: "503", requests: 1, isExcused: true},
 		"not HTTP":            {engine: notHTTP, sees: "502", requests: 1, failures: 1, kind: page.BadResponse.Code},
 		"a timeout":           {engine: hang, sees: "504", requests: 1, failures: 1, kind: page.EngineTimeout.Code},
 
@@ -268,7 +268,7 @@ func (s scene) play(c outcomeCase) {
 
 	// An entry door cannot tell why another node has ended a stream.
 	isEndedByOwner := sees == seesCut && c.failures == 0 && !c.isExcused
-	hasFailed := a.status >= 500 || err != nil && !c.isExcused && (!isEndedByOwner || s.at != s.owner)
+	hasFailed := a.status >= 500 && !c.isExcused || err != nil && !c.isExcused && (!isEndedByOwner || s.at != s.owner)
 	if got := nowAtDoor - atDoor; (got == 1) != hasFailed || got > 1 {
 		s.t.Errorf("the client sees %s, and the entry door counts %d failures", sees, got)
 	}

@@ -221,8 +221,8 @@ func TestFastAndSlowPathsLogTheSameRequests(t *testing.T) {
 				if n := strings.Count(log, "\n"); n != lines || strings.Count(log, `"status":418`) != min(lines, 2) {
 					t.Errorf("%s, the fast path %v: %d lines, want %d\n%s", kind, short, n, lines, log)
 				}
-				if n := s.fast(); (n > 5) != (short && kind != AccessAll) {
-					t.Errorf("%s: %v took the fast path, want most of them, unless it is disabled or all are logged", kind, n)
+				if n := s.fast(); (n > 5) != short {
+					t.Errorf("%s: %v took the fast path, want most of them, unless it is disabled", kind, n)
 				}
 			})
 		}

@@ -3,7 +3,10 @@ package door
 import (
 	"bytes"
 	"compress/gzip"
+	"crypto/sha256"
+	"encoding/hex"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"strconv"
 	"strings"
@@ -30,6 +33,7 @@ func TestOnlyCompressibleResponsesAreGzippedOnce(t *testing.T) {
 	}{
 		"text":               {"gzip", 200, fields{"Content-Type": "text/html; charset=utf-8", "Etag": `"1"`, "Accept-Ranges": "bytes"}, text, true},
 		"data":               {"br, gzip;q=0.5", 200, fields{"Content-Type": "application/geo+json", "Vary": "Cookie"}, text, true},
+		"a script":           {"gzip", 200, fields{"Content-Type": "text/javascript", "Content-Length": "16000", "Etag": `"1"`}, text, true},
 		"an error":           {"gzip", 500, fields{"Content-Type": "text/plain"}, text, true},
 		"a browser without":  {"br", 200, fields{"Content-Type": "text/html"}, text, false},
 		"one that refuses":   {"gzip;q=0, br", 200, fields{"Content-Type": "text/html"}, text, false},
@@ -124,14 +128,50 @@ func TestCompressionDoesNotDelayFlushedData(t *testing.T) {
 	})
 }
 
+func TestEachUserGetsTheScriptThatTheEngineSentForThatRequest(t *testing.T) {
+	script := func(version string, size int) []byte {
+		b := make([]byte, size/2)
+		_, _ = rand.NewChaCha8(sha256.Sum256([]byte(version))).Read(b)
+		return hex.AppendEncode(nil, b)
+	}
+
+	onEveryPath(t, func(s *testCluster, at, owner *node) {
+		b := s.severalAt(at, owner, 1)[0]
+		defer b.closeConnections()
+		s.change(func(set *Settings) { set.Compress = true })
+		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
+			size, _ := strconv.Atoi(r.Header.Get("X-Size"))
+			w.Header().Set("Content-Type", "text/javascript")
+			w.Header().Set("Content-Length", strconv.Itoa(size))
+			w.Header().Set("Etag", `"same"`)
+			_, _ = w.Write(script(r.Header.Get("X-Version"), size))
+		})
+
+		for _, size := range []int{2000, 200_000} {
+			for _, version := range []string{"a", "b", "a"} {
+				a := b.get(at, "/app.js", "Accept-Encoding", "gzip", "X-Version", version, "X-Size", strconv.Itoa(size))
+				z, err := gzip.NewReader(strings.NewReader(a.body))
+				testkit.OK(t, err)
+
+				got, err := io.ReadAll(z)
+				if want := script(version, size); err != nil || !bytes.Equal(got, want) {
+					t.Errorf("version %s of %d bytes: got %d bytes, %v; want those of the engine", version, size, len(got), err)
+				} else if at.door.compressors.assets.Get(sha256.Sum256(want)) == nil {
+					t.Errorf("version %s of %d bytes would be compressed again", version, size)
+				}
+			}
+		}
+	})
+}
+
 func TestNumberOfConcurrentCompressorsIsLimited(t *testing.T) {
 	var c compressors
 	for range maxCompressors {
-		if c.take() == nil {
+		if c.take(io.Discard, false) == nil {
 			t.Fatal("take = nil below the limit, want a compressor")
 		}
 	}
-	if c.take() != nil || c.lent.Load() != maxCompressors {
+	if c.take(io.Discard, false) != nil || c.lent.Load() != maxCompressors {
 		t.Error("take exceeded the limit of compressors")
 	}
 }

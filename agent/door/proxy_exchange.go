@@ -65,13 +65,16 @@ func (d *Door) serveUser(req *request, fastFailure *session.Failure) http.Handle
 		x.reply.handOver = func(g *proxiedWebSocket) {
 			x.reply.handedOver = true
 			if g.user, g.began = true, req.began; req.logged(x.reply.status, false) {
-				g.line = req.accessLine(x.engine, x.session)
+				g.line = req.accessLine(&result{engine: x.engine, session: x.session}).clone()
 			}
 			g.warn, g.admission = x.idleWarning(), req.admit(g.of)
 		}
 		x.run(fastFailure)
 		if p := x.reply; !p.handedOver {
-			d.recordResult(req, &result{p.status, p.bytes, p.broken, p.isCut, w.Header().Get(page.HeaderError), x.engine, x.session})
+			d.recordResult(req, &result{
+				status: p.status, bytes: p.bytes, broken: p.broken, isCut: p.isCut, isStarting: p.isStarting,
+				code: w.Header().Get(page.HeaderError), engine: x.engine, session: x.session,
+			})
 		}
 		if x.reply.broken {
 			panic(http.ErrAbortHandler) // closes the connection without a log line
@@ -95,9 +98,6 @@ func (x *exchange) idleWarning() func() {
 
 // run checks the request and then serves, refuses or forwards it.
 func (x *exchange) run(fastFailure *session.Failure) {
-	if x.req.client.secure && x.set.HSTS > 0 {
-		x.reply.hsts = string(x.set.appendHSTS(nil))
-	}
 	if x.req.refused == problemNetwork {
 		x.refuseNetwork()
 		return
@@ -146,7 +146,7 @@ func (x *exchange) run(fastFailure *session.Failure) {
 	}
 	x.header = x.req.header(x.r.Header)
 	if x.set.Compress {
-		x.reply.markedTag = gzipped.RestoreTags(x.header)
+		gzipped.RestoreTags(x.header)
 	}
 	x.addAuthHeaders()
 	if x.takeBody() {
@@ -239,6 +239,7 @@ func (x *exchange) takeBody() bool {
 	case errors.Is(err, errBodyTooLarge):
 		x.refuse(page.BodyTooLarge)
 	case errors.Is(err, errBodyStalled):
+		x.reply.w.Header().Set("Connection", "close") // The rest of the body would be taken for the next request.
 		x.refuse(page.BodyStalled)
 	default:
 		x.reply.broken = true

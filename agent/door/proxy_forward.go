@@ -236,7 +236,7 @@ func (d *Door) tryEngine(
 	}
 	e.NoteResponse(resp.Status)
 	l.Responded(isNotFound(resp.Status))
-	a.status, a.isStarting = resp.Status, resp.Header["X-Usher-Waiting"] != nil
+	a.status, a.isStarting = resp.Status, resp.Header[fieldWaiting] != nil
 	if !a.isStarting {
 		l.RateEngine(c, resp.Status)
 	}
@@ -257,6 +257,7 @@ func (d *Door) tryEngine(
 		d.recordOpening(l.Session, c.Document)
 	}
 	p.req.set.learnKey(l, c, q.Header, resp.Header)
+	p.isStarting = a.isStarting
 	dropUsher(resp.Header)
 	if s := p.req.set.Rewrite; s != nil {
 		s.rewriteOwn(resp.Header, p.req.ownAddressOf(e))
@@ -300,6 +301,7 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 	}
 	// An engine cannot forge this error code, because the owner strips the header from engine responses.
 	code := resp.Header[page.HeaderError]
+	x.reply.isStarting = resp.Header[fieldWaiting] != nil
 	dropUsher(resp.Header)
 	if code != nil {
 		resp.Header[page.HeaderError] = code

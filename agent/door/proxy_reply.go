@@ -2,7 +2,6 @@ package door
 
 import (
 	"bytes"
-	"compress/gzip"
 	"context"
 	"errors"
 	"io"
@@ -36,9 +35,8 @@ type reply struct {
 	pages page.Renderer
 	body  *body // the request body; nil until it has been prepared
 
-	compressors *compressors // nil: nothing is compressed
-	gzip        *gzip.Writer // nil unless this response is compressed
-	markedTag   bool         // If-None-Match had the ETag of a compressed response
+	compressors *compressors
+	gzip        *compressor // nil unless this response is compressed
 	buffers     *copyBuffers
 	hsts        string        // value of Strict-Transport-Security; "" for none
 	cookies     []string      // Set-Cookie values from the forward authentication service
@@ -56,6 +54,7 @@ type reply struct {
 	renewed    time.Time
 	broken     bool // the response was truncated, so the connection must be closed
 	isCut      bool // the engine, or the way to it, is to blame for a truncated response; see brokeOff
+	isStarting bool // see attempt
 	handedOver bool // a WebSocket has taken over the request
 }
 
@@ -105,13 +104,13 @@ func (p *copyBuffers) give(b *[]byte) {
 func (d *Door) newReply(w http.ResponseWriter, r *http.Request, req *request) *reply {
 	p := &reply{
 		w: w, r: r, req: req, rc: http.NewResponseController(w), now: d.cfg.Now, id: d.ids.next,
-		idle: d.settings().Traffic.BodyIdle, buffers: d.copyBuffers, pages: d.settings().pages(),
+		idle: d.settings().Traffic.BodyIdle, buffers: d.copyBuffers, compressors: &d.compressors, pages: d.settings().pages(),
 	}
 	if req != nil {
 		p.pages = req.set.pages()
 		p.id, p.idle = func() string { return string(req.id) }, req.bodyIdle()
-		if req.set.Compress && req.conn.agent == "" && req.acceptsGzip() {
-			p.compressors = &d.compressors
+		if req.client.secure && req.set.HSTS > 0 {
+			p.hsts = string(req.set.appendHSTS(nil))
 		}
 	}
 	return p
@@ -150,7 +149,7 @@ func (p *reply) sendResponse(resp *upstream.Response) error {
 	p.status = resp.Status
 	p.w.WriteHeader(resp.Status)
 	err := p.copy(resp)
-	if zerr := p.endBody(err == nil); zerr != nil {
+	if zerr := p.gzip.end(err == nil); zerr != nil {
 		err = &clientError{zerr}
 	}
 	if cerr := resp.Body.Close(); err == nil {
@@ -191,6 +190,9 @@ func (p *reply) head(resp *upstream.Response) {
 	}
 	if p.edit != nil {
 		p.edit(h)
+	}
+	if p.isStarting && p.req.conn.agent != "" {
+		h[fieldWaiting] = []string{"1"}
 	}
 	p.addCookies(h)
 	if policy := p.req.enginePolicy(resp.Status); policy != "" {
@@ -465,7 +467,7 @@ func isForCaches(name []byte) bool {
 }
 
 func endsForCaches(name []byte) bool {
-	return len(name) >= len(cacheControl) && http1.EqualFold(name[len(name)-len(cacheControl):], cacheControl) ||
+	return foldedSuffix(name, cacheControl) ||
 		http1.EqualFold(name, "surrogate-control") || http1.EqualFold(name, "edge-control") || http1.EqualFold(name, "x-accel-expires")
 }
 

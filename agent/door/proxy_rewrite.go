@@ -148,7 +148,7 @@ func (o *ownAddress) rewrite(dst, name, value []byte) ([]byte, bool) {
 	case len(name) != len("refresh"):
 		return o.cut(dst, value)
 	}
-	at := indexFolded(value, "url=")
+	at := http1.IndexFold(value, "url=")
 	if at < 0 {
 		return dst, false
 	}
@@ -156,15 +156,6 @@ func (o *ownAddress) rewrite(dst, name, value []byte) ([]byte, bool) {
 		at++
 	}
 	return o.cut(append(dst, value[:at]...), value[at:])
-}
-
-func indexFolded(b []byte, lower string) int {
-	for i := 0; i+len(lower) <= len(b); i++ {
-		if foldedPrefix(b[i:], lower) {
-			return i
-		}
-	}
-	return -1
 }
 
 // cutAttributes appends a Set-Cookie value without the attributes that drops selects, and returns how many it removed.
@@ -305,7 +296,7 @@ func (r *request) addPrefix(dst, name, value []byte, setsCookie bool) ([]byte, b
 	case http1.EqualFold(name, "set-cookie"):
 		return r.addPrefixToCookie(dst, value)
 	case http1.EqualFold(name, "refresh"):
-		if at = indexFolded(value, "url="); at < 0 {
+		if at = http1.IndexFold(value, "url="); at < 0 {
 			return dst, false
 		}
 		if at += len("url="); at < len(value) && (value[at] == '\'' || value[at] == '"') {

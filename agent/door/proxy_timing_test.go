@@ -239,7 +239,7 @@ func playAll(s *testCluster, at *node, path string, exchanges []timedExchange) {
 		if n := at.door.Counters().Requests - before; n != 1 {
 			s.t.Errorf("%s: the door has finished %d requests, want 1", x.name, n)
 		}
-		if at == s.nodes[0] && x.upload == nil && x.name != settingHeadTimeout && (s.fast() > fast) != (path == "fast") {
+		if at == s.nodes[0] && x.upload == nil && x.name != settingHeadTimeout && (s.fast() > fast) != (path == "fast" || path == "gzip") {
 			s.t.Errorf("%s: the fast path was used when it should not be, or the reverse", x.name)
 		}
 	}

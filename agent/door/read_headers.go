@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/wire/gzipped"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -21,6 +22,7 @@ const (
 	fieldDoor      = "X-Usher-Door"       // name of the node where the user arrived
 	fieldSession   = "X-Usher-Session"    // the short ID to engines, the full ID between agents
 	fieldMovedFrom = "X-Usher-Moved-From" // name of the node that was lost
+	fieldWaiting   = "X-Usher-Waiting"    // from an engine, and on to the entry door: the response is the page for a starting document
 
 	fieldEngine     = "X-Usher-Engine"      // name of the owner's engine
 	fieldOpen       = "X-Usher-Open"        // the session opens: "new", "move" or "key"
@@ -61,6 +63,7 @@ const (
 	dropField       fieldAction = iota // remove it: it is hop-by-hop, rewritten or untrusted
 	passField                          // forward it unchanged
 	stripOurCookies                    // forward it without the door's cookies
+	restoreTags                        // forward it with the engine's own ETags instead of those of compressed responses
 	claimField                         // read it as part of another agent's claim
 )
 
@@ -207,6 +210,11 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 	if isChanged || checksPath && renamesPath(name) {
 		return dropField
 	}
+
+	if r.set.Compress && gzipped.HasMarkedTag(name, r.Value(i)) {
+		r.hasMarkedTag = r.hasMarkedTag || http1.EqualFold(name, "if-none-match")
+		return restoreTags
+	}
 	return passField
 }
 
@@ -254,6 +262,9 @@ func (r *request) appendFields(dst []byte) []byte {
 		switch u {
 		case passField:
 			dst = r.AppendTo(dst, i)
+		case restoreTags:
+			dst = append(append(dst, r.Name(i)...), ": "...)
+			dst = append(gzipped.AppendRestored(dst, r.Value(i)), '\r', '\n')
 		case stripOurCookies:
 			begin := len(dst)
 			dst = append(dst, "Cookie: "...)

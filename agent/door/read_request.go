@@ -38,6 +38,7 @@ type request struct {
 
 	actions       []fieldAction // one for each header
 	needsSlowPath bool          // a header needs more than forwarding
+	hasMarkedTag  bool          // If-None-Match has the ETag of a compressed response
 	withheld      int           // 1 + the index of a dropped identity header from a trusted network; 0 for none
 	lastHop       bool          // an OPTIONS request with Max-Forwards: 0
 	preflight     bool          // a CORS preflight that passes without a user

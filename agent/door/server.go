@@ -195,9 +195,7 @@ func (d *Door) refuseUnread(w http.ResponseWriter, r *http.Request, pr *page.Pro
 	p := d.newReply(w, r, nil)
 	d.metrics.refuse(pr.Code)
 	p.page(pr)
-	if pr != page.BodyStalled { // the fast path has already counted a request whose body stalled
-		d.metrics.countResponse(p.status, 0, p.status >= http.StatusInternalServerError)
-	}
+	d.metrics.countResponse(p.status, 0, p.status >= http.StatusInternalServerError)
 }
 
 // shutdownUsers closes the listeners for users and waits for their requests.

@@ -152,9 +152,6 @@ var (
 	Internal = &Problem{Status: http.StatusInternalServerError, Code: "internal", Title: "An internal error occurred."}
 )
 
-// BodyStalledReason is the http1.Error reason with which the fast path requests BodyStalled.
-const BodyStalledReason = "the body made no progress"
-
 // Malformed returns the error page for a malformed request. The reason is a constant phrase that contains no request data.
 func Malformed(bad *http1.Error) *Problem {
 	of := *BadRequest
@@ -166,9 +163,6 @@ func Malformed(bad *http1.Error) *Problem {
 	case http.StatusRequestHeaderFieldsTooLarge:
 		of = *HeadersTooLarge
 	case http.StatusRequestTimeout:
-		if bad.Reason == BodyStalledReason {
-			return BodyStalled
-		}
 		of.Code = "head_stalled"
 	}
 	of.Status = bad.Status

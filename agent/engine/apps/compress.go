@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 
+	"github.com/ushercluster/usher/agent/base/memo"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/wire/gzipped"
 )
@@ -17,69 +17,40 @@ import (
 // The engine compresses the apps' scripts and styles, which most Python frameworks send as they are. See docs/adr/0086.
 
 const (
-	maxAsset      = 16 << 20 // a larger script or style is sent uncompressed
-	maxBuffered   = 64 << 20 // bytes of all responses in progress; further ones are sent uncompressed
-	maxCached     = 32 << 20
-	entryOverhead = 128 // about the memory of a cache entry without its body
+	maxAsset    = 16 << 20 // a larger script or style is sent uncompressed
+	maxBuffered = 64 << 20 // bytes of all responses in progress; further ones are sent uncompressed
+	maxCached   = 32 << 20
 )
 
 // isAsset reports whether a response is a script or style that may be compressed, and returns its size. Streams have no size. Other
 // types are left alone, and so is no-store, because they may hold a secret next to text from the request (BREACH).
-func isAsset(status int, h http.Header) (size int64, ok bool) {
-	switch gzipped.MediaType(h) {
-	case "text/javascript", "application/javascript", "application/x-javascript", "text/css":
-		size, err := strconv.ParseInt(h.Get("Content-Length"), 10, 64)
-		return size, err == nil && status == http.StatusOK && size >= gzipped.MinSize && size <= maxAsset &&
-			gzipped.Allowed(h) && !gzipped.Mentions(h, "Cache-Control", "no-store")
-	}
-	return 0, false
+func isAsset(status int, h http.Header, f *gzipped.Facts) (size int64, ok bool) {
+	size, err := strconv.ParseInt(h.Get("Content-Length"), 10, 64)
+	hasSize := err == nil && size >= gzipped.MinSize && size <= maxAsset
+	mayChange := status == http.StatusOK && !f.IsExact
+	return size, hasSize && mayChange && f.IsAsset()
 }
 
 // assetCache holds compressed bodies by the hash of their content, so that a user gets only what the app has sent for that user's own
 // request. It is safe for concurrent use, and the zero value is ready to use.
 type assetCache struct {
 	buffered atomic.Int64 // see maxBuffered
-
-	mu     sync.Mutex
-	bodies map[[sha256.Size]byte][]byte
-	size   int
+	bodies   memo.Cache
 }
 
 // compress returns body compressed. The caller must not change the result.
 func (c *assetCache) compress(body []byte) []byte {
 	key := sha256.Sum256(body)
-	c.mu.Lock()
-	packed := c.bodies[key]
-	c.mu.Unlock()
+	packed := c.bodies.Get(key)
 	if packed == nil {
 		var b bytes.Buffer
 		w := gzip.NewWriter(&b)
 		_, _ = w.Write(body) // Writes to a buffer cannot fail.
 		_ = w.Close()
 		packed = bytes.Clone(b.Bytes()) // without the buffer's spare capacity
-		c.add(key, packed)
+		c.bodies.Add(key, packed, maxCached)
 	}
 	return packed
-}
-
-// add stores a body. It makes room by dropping arbitrary entries, since those in use soon come back.
-func (c *assetCache) add(key [sha256.Size]byte, packed []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.bodies == nil {
-		c.bodies = map[[sha256.Size]byte][]byte{}
-	} else if c.bodies[key] != nil { // Another request has compressed it at the same time.
-		return
-	}
-	c.size += len(packed) + entryOverhead
-	for old, body := range c.bodies {
-		if c.size <= maxCached {
-			break
-		}
-		c.size -= len(body) + entryOverhead
-		delete(c.bodies, old)
-	}
-	c.bodies[key] = packed
 }
 
 // assetWriter holds back a script or style until it is complete, and sends it compressed. It passes on all other responses.
@@ -109,11 +80,12 @@ func (w *assetWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (w *assetWriter) WriteHeader(status int) {
 	h := w.Header()
-	switch size, ok := isAsset(status, h); {
+	facts := gzipped.FactsOf(h)
+	switch size, ok := isAsset(status, h, &facts); {
 	case status == http.StatusNotModified:
-		gzipped.NotModified(h, w.markedTag, w.on && w.wanted)
+		facts.NotModified(w.markedTag, w.on && w.wanted).Apply(h)
 	case ok && w.on:
-		gzipped.Vary(h)
+		facts.Uncompressed().Apply(h)
 		if w.wanted && w.reserve(size) {
 			w.body = make([]byte, 0, size)
 			return
@@ -140,10 +112,9 @@ func (w *assetWriter) Write(b []byte) (int, error) {
 	}
 	packed, h := w.cache.compress(w.body), w.Header()
 	w.body = nil
-	h.Set("Content-Encoding", "gzip")
+	gzipped.Edit{Compresses: true, MarksTag: true}.Apply(h)
 	h.Set("Content-Length", strconv.Itoa(len(packed)))
 	h.Set("Accept-Ranges", "none") // A browser would otherwise complete a partial download with a range of the uncompressed body.
-	gzipped.MarkTag(h)
 	_, err := w.ResponseWriter.Write(packed)
 	return len(b), err
 }

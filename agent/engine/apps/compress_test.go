@@ -3,7 +3,6 @@ package apps
 import (
 	"bufio"
 	"compress/gzip"
-	"crypto/sha256"
 	"fmt"
 	"io"
 	"maps"
@@ -173,20 +172,9 @@ func TestScriptsBeyondTheMemoryLimitAreSentUncompressed(t *testing.T) {
 	}
 }
 
-func TestAssetCacheReusesBodiesAndIsBounded(t *testing.T) {
+func TestAssetCacheReusesBodies(t *testing.T) {
 	var c assetCache
 	if first, second := c.compress([]byte("a")), c.compress([]byte("a")); &first[0] != &second[0] {
 		t.Error("compress compressed the same content twice, want the cached body")
-	}
-	body := make([]byte, maxCached/10)
-	for i := range 60 {
-		c.add([sha256.Size]byte{byte(i / 2)}, body)
-	}
-	held := 0
-	for _, b := range c.bodies {
-		held += len(b) + entryOverhead
-	}
-	if held != c.size || held > maxCached || held < maxCached/2 {
-		t.Errorf("the cache holds %d bytes and counts %d, want the same number, a little below %d", held, c.size, maxCached)
 	}
 }

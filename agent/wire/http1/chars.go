@@ -1,6 +1,7 @@
 package http1
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math/bits"
 )
@@ -99,6 +100,16 @@ func EqualFold(b []byte, s string) bool {
 		}
 	}
 	return true
+}
+
+// IndexFold returns the index of the first s in b, ignoring case, or -1.
+func IndexFold(b []byte, s string) int {
+	for i := 0; i+len(s) <= len(b); i++ {
+		if bytes.EqualFold(b[i:i+len(s)], []byte(s)) {
+			return i
+		}
+	}
+	return -1
 }
 
 // nextElement splits off the first element of a comma-separated list without quoted strings

@@ -139,9 +139,6 @@ func (c *Conn) Over() bool { return c.over }
 // Late reports whether the connection was aborted by a timeout.
 func (c *Conn) Late() bool { return c.over && c.late }
 
-// Fail rejects the request with the error page from Config.Page, and then closes the connection.
-func (c *Conn) Fail(bad *http1.Error) { c.refuse(bad) }
-
 // GiveBody passes a body that has already been read completely to the next call of Handle, which must follow.
 func (c *Conn) GiveBody(b []byte) { c.early = b }
 

@@ -275,7 +275,7 @@ func (w *writer) push(pieces ...[]byte) {
 		return
 	}
 	if len(pieces) == 1 {
-		_, w.err = w.c.direct.Write(pieces[0])
+		_, w.err = w.c.Write(pieces[0])
 		return
 	}
 	all := net.Buffers(pieces)

@@ -1,0 +1,192 @@
+package door
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"crypto/sha256"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ushercluster/usher/agent/base/memo"
+	"github.com/ushercluster/usher/agent/wire/gzipped"
+	"github.com/ushercluster/usher/agent/wire/http1"
+)
+
+// If compression is enabled, the entry door gzips the engines' uncompressed responses. This file has what both paths share.
+
+const (
+	minCompressed = gzipped.MinSize
+	// maxCompressors limits how many responses are compressed at a time, because each holds about 1 MB until the client has read it.
+	// Further responses are sent uncompressed.
+	maxCompressors = 64
+	// compressedPiece is the most that a compressor writes at once. It must not exceed gatherSlack.
+	compressedPiece = 8 << 10
+)
+
+// Scripts and styles are most of the compressed bytes, and are the same for all users. One of up to maxAsset bytes is held back until it is
+// whole, and looked up by its hash, so a user gets only what the engine has sent for that user's own request.
+const (
+	maxAsset  = 4 << 20
+	maxAssets = 16 << 20 // compressed bytes in memory
+)
+
+// compressor compresses one response.
+type compressor struct {
+	gzip   *gzip.Writer
+	pieces *bufio.Writer // gzip writes a few hundred bytes at a time, and each write would become a chunk
+	pool   *compressors
+
+	isAsset bool
+	asset   []byte // the body so far
+}
+
+// compressors is a bounded pool. The zero value is ready to use.
+type compressors struct {
+	idle   sync.Pool // of *compressor
+	lent   atomic.Int32
+	assets memo.Cache
+}
+
+// take returns a compressor that writes to w, or nil if too many are in use. The caller must call its method end.
+func (c *compressors) take(w io.Writer, isAsset bool) *compressor {
+	if c.lent.Add(1) > maxCompressors {
+		c.lent.Add(-1)
+		return nil
+	}
+
+	z, ok := c.idle.Get().(*compressor)
+	if !ok {
+		z = &compressor{pieces: bufio.NewWriterSize(nil, compressedPiece), pool: c}
+		z.gzip, _ = gzip.NewWriterLevel(nil, gzip.BestSpeed) // fails only for an invalid level
+	}
+
+	z.isAsset, z.asset = isAsset, z.asset[:0]
+	z.pieces.Reset(w)
+	z.gzip.Reset(z.pieces)
+	return z
+}
+
+// write adds a piece of the body.
+func (z *compressor) write(p []byte) error {
+	if z.isAsset {
+		z.asset = append(z.asset, p...)
+		return nil
+	}
+	_, err := z.gzip.Write(p)
+	return err
+}
+
+// flush writes what the client needs to decompress the body so far, unless that is an asset. z may be nil.
+func (z *compressor) flush() error {
+	if z == nil || z.isAsset {
+		return nil
+	}
+	return cmp.Or(z.gzip.Flush(), z.pieces.Flush())
+}
+
+// end returns the compressor to its pool. It finishes the gzip stream only if the body is whole. z may be nil.
+func (z *compressor) end(isWhole bool) (err error) {
+	if z == nil {
+		return nil
+	}
+
+	var packed []byte
+	if isWhole && z.isAsset {
+		packed = z.packAsset()
+	}
+	if cap(z.asset) > maxScratch { // Neither a slow client nor the pool may hold that much.
+		z.asset = nil
+	}
+
+	switch {
+	case packed != nil:
+		for piece := range slices.Chunk(packed, compressedPiece) {
+			_, _ = z.pieces.Write(piece) // Flush returns the error.
+		}
+		err = z.pieces.Flush()
+	case isWhole:
+		err = cmp.Or(z.gzip.Close(), z.pieces.Flush())
+	}
+
+	z.pieces.Reset(nil)
+	z.pool.idle.Put(z)
+	z.pool.lent.Add(-1)
+	return err
+}
+
+// packAsset returns the asset compressed.
+func (z *compressor) packAsset() []byte {
+	key := sha256.Sum256(z.asset)
+	if packed := z.pool.assets.Get(key); packed != nil {
+		return packed
+	}
+
+	var b bytes.Buffer
+	z.gzip.Reset(&b)
+	_, _ = z.gzip.Write(z.asset) // Writes to a buffer cannot fail.
+	_ = z.gzip.Close()
+	z.gzip.Reset(nil)
+
+	packed := bytes.Clone(b.Bytes()) // without the buffer's spare capacity
+	z.pool.assets.Add(key, packed, maxAssets)
+	return packed
+}
+
+// compresses reports whether this door compresses responses to the request.
+func (r *request) compresses() bool { return r.set.Compress && r.conn.agent == "" }
+
+// acceptsGzip reports whether the client accepts gzip (RFC 9110 12.5.3).
+func (r *request) acceptsGzip() bool {
+	for i := r.Find("accept-encoding", 0); i >= 0; i = r.Find("accept-encoding", i+1) {
+		if accepted, named := gzipped.Accepted(r.Value(i)); named {
+			return accepted
+		}
+	}
+	return false
+}
+
+// begin decides whether a response is compressed. It returns the change to its headers, and the compressor if it is, which
+// writes to w. length is that of the body, or -1.
+func (c *compressors) begin(r *request, status int, length int64, f *gzipped.Facts, w io.Writer) (gzipped.Edit, *compressor) {
+	if status == http.StatusNotModified {
+		return f.NotModified(r.hasMarkedTag, r.acceptsGzip()), nil
+	}
+
+	isSmall := length >= 0 && length < minCompressed
+	if isSmall || !isCompressible(status, f) {
+		return gzipped.Edit{}, nil
+	}
+	if string(r.Method) == http.MethodHead || !r.acceptsGzip() {
+		return gzipped.Edit{}, nil
+	}
+
+	z := c.take(w, f.IsAsset() && length > 0 && length <= maxAsset)
+	if z == nil {
+		return gzipped.Edit{}, nil
+	}
+	return f.Compressed(), z
+}
+
+// isCompressible reports whether a response may be compressed and would get smaller.
+func isCompressible(status int, f *gzipped.Facts) bool {
+	switch {
+	case status == http.StatusNoContent, status == http.StatusResetContent, status == http.StatusPartialContent:
+		return false
+	case f.IsExact, f.Is("text/event-stream"):
+		return false
+	}
+
+	kind := f.MediaType
+	isText := foldedPrefix(kind, "text/") || foldedSuffix(kind, "+json") || foldedSuffix(kind, "+xml")
+	return isText || f.Is("application/javascript", "application/json", "application/wasm", "application/x-javascript",
+		"application/x-ndjson", "application/xml", "font/otf", "font/ttf")
+}
+
+func foldedSuffix(b []byte, lower string) bool {
+	return len(b) >= len(lower) && http1.EqualFold(b[len(b)-len(lower):], lower)
+}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/base/hint"
+	"github.com/ushercluster/usher/agent/base/memo"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
@@ -65,6 +66,7 @@ type Libraries struct {
 	cfg     Config
 	client  *client
 	metrics *metrics
+	served  memo.Cache // see OpenServed
 
 	openFolder func(folder.Config) (*folder.Folder, error) // tests replace it
 

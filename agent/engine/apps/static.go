@@ -39,7 +39,7 @@ func serveStatic(w http.ResponseWriter, v *visit) {
 	site := static.Site{
 		Prefix: v.prefix, Start: path.Clean(filepath.ToSlash(p.version.File)),
 		Has: func(name string) bool { return p.public[name] },
-		Open: func(name string) (*os.File, static.Version, error) {
+		Open: func(name string) (static.File, static.Version, error) {
 			f, err := os.OpenInRoot(p.version.publicDir(), name)
 			return f, static.Version{Tag: p.version.id}, err // The time of a version goes back in a rollback.
 		},

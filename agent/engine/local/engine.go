@@ -152,9 +152,6 @@ func (e *Engine) close() error {
 	if e.running != nil {
 		_ = e.running.Stop() // the parent group reports a failure
 	}
-	if e.library != nil {
-		e.library.close()
-	}
 	if e.builtin == nil {
 		return nil
 	}

@@ -5,10 +5,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
-	"os"
 	"strings"
 	"syscall"
 	"time"
@@ -19,8 +17,6 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/static"
-	"github.com/ushercluster/usher/agent/wire/http1"
-	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -33,17 +29,14 @@ type Replicas interface {
 	Check(library uint64) error
 	// Find returns the published version of a file in a folder, which is empty or ends in a slash. name is as its writer has chosen it.
 	Find(v fsm.View, library uint64, folder, name string) (fsm.Version, bool)
-	// Open opens published content, and downloads it first if necessary.
-	Open(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error)
+	// OpenServed opens published content, and downloads it first if necessary.
+	OpenServed(ctx context.Context, library uint64, id fsm.Content, size int64) (static.File, error)
 }
 
 const (
 	// A new engine waits this long for its replica before the first probe, because it would need several probes to recover from a failure.
 	replicaWait  = 8 * time.Second
 	replicaPause = 100 * time.Millisecond
-
-	// maxDiscarded exceeds the body that a door writes before it reads the response.
-	maxDiscarded = 256 << 10
 )
 
 func (s engineSpec) servesLibrary() bool { return s.URL != nil && s.URL.Scheme == fsm.LibraryScheme }
@@ -61,22 +54,12 @@ type libraryServer struct {
 	engine          string
 	library, folder string
 	log             zerolog.Logger
-	server          *serve.Server
 }
 
 func newLibraryServer(o *Options, c engine.Config) *libraryServer {
 	s := &libraryServer{options: o, engine: c.Name, log: logs.For(o.Node.Log, "engine").With().Str(logs.Engine, c.Name).Logger()}
 	s.library, s.folder = (&fsm.Application{EngineURLs: []string{c.URL.String()}}).Library()
-
-	// The door has applied its own limits, and has added some headers since.
-	limits := http1.Limits{Head: 64 << 10, Fields: 1 << 10, Target: 64 << 10}
-	s.server = serve.New(serve.Handler(s), serve.Config{Buffers: http1.NewBuffers(limits), Now: o.Node.Now, Log: s.log})
 	return s
-}
-
-func (s *libraryServer) close() {
-	s.server.Close()
-	s.server.Wait()
 }
 
 // find returns the ID of the library, or why this node cannot serve it.
@@ -106,19 +89,11 @@ func (s *libraryServer) dial(context.Context, string, string) (net.Conn, error) 
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", syscall.ECONNREFUSED, err)
 	}
-
-	near, far := net.Pipe()
-	s.server.ServeConn(far)
-	return near, nil
+	return static.NewConn(s, fsm.HeaderMayRead404), nil
 }
 
 // ServeHTTP implements http.Handler.
 func (s *libraryServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	// A pipe has no buffer, so the response would wait for the rest of the request, and that for the response.
-	if r.ContentLength > 0 && r.ContentLength <= maxDiscarded {
-		_, _ = io.Copy(io.Discard, r.Body) // If the door has gone, writing fails too.
-	}
-
 	err := s.serveFile(w, r)
 	if err != nil && r.Context().Err() == nil {
 		s.log.Debug().Err(err).Msg("cannot serve a file of a library")
@@ -153,9 +128,9 @@ func (s *libraryServer) serveFile(w http.ResponseWriter, r *http.Request) error 
 			_, isPresent := replicas.Find(v, id, s.folder, name)
 			return isPresent
 		},
-		Open: func(name string) (*os.File, static.Version, error) {
+		Open: func(name string) (static.File, static.Version, error) {
 			version, _ := replicas.Find(v, id, s.folder, name)
-			f, err := replicas.Open(r.Context(), id, version.Content, version.Size)
+			f, err := replicas.OpenServed(r.Context(), id, version.Content, version.Size)
 			return f, static.Version{Tag: hex.EncodeToString(version.Content[:16]), Published: version.At.Time()}, err
 		},
 	}

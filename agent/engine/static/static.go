@@ -5,7 +5,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -28,7 +27,13 @@ type Site struct {
 	// private file's name.
 	Has func(name string) bool
 	// Open opens a file of the site.
-	Open func(name string) (*os.File, Version, error)
+	Open func(name string) (File, Version, error)
+}
+
+// File is the open content of a file.
+type File = interface {
+	io.ReadSeekCloser
+	io.ReaderAt
 }
 
 // Version identifies the content of a file.
@@ -110,14 +115,14 @@ func (s *Site) sendNotFound(w http.ResponseWriter, r *http.Request) {
 	defer f.Close()
 
 	describe(w.Header(), s.NotFound, f)
-	info, err := f.Stat()
+	size, err := f.Seek(0, io.SeekEnd)
 	if err == nil {
-		w.Header().Set("Content-Length", strconv.FormatInt(info.Size(), 10))
+		w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
 	}
 
 	w.WriteHeader(http.StatusNotFound)
 	if r.Method != http.MethodHead {
-		_, _ = io.Copy(w, f) // The status has been sent, so a failure can only end the response.
+		_, _ = io.Copy(w, io.NewSectionReader(f, 0, size)) // The status has been sent, so a failure can only end the response.
 	}
 }
 

@@ -45,7 +45,7 @@ func TestSiteRespondsLikeAWebServer(t *testing.T) {
 	site := Site{
 		NotFound: NotFoundFile,
 		Has:      func(name string) bool { return !strings.HasPrefix(name, "missing") },
-		Open: func(string) (*os.File, Version, error) {
+		Open: func(string) (File, Version, error) {
 			f, err := os.Open(file)
 			return f, Version{Tag: "1", Published: published}, err
 		},

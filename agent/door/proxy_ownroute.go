@@ -2,6 +2,8 @@ package door
 
 import (
 	"context"
+	"slices"
+	"time"
 
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
@@ -71,7 +73,7 @@ func (x *exchange) firstRoute(ctx context.Context, b balancer.Binding) peer.Engi
 	if x.d.owner.IsOn(b.Session, x.d.owner.Engines()[own.Name()]) {
 		return own
 	}
-	x.history = x.d.findHistory(ctx, dir, b)
+	x.history = x.d.findHistory(ctx, dir, b, own)
 	// Without either sign, the session may have ended or moved, which only the node in its cookie would know.
 	isOpen := x.history != nil || x.d.owner.HasOpenTrace(b.Session, own)
 	if isOpen || route != b.Engine {
@@ -89,11 +91,20 @@ type historyQuery struct {
 	Left    string `json:"left,omitempty"`
 }
 
-// findHistory asks the other routes for an open session, and returns the first history that arrives, or nil.
-func (d *Door) findHistory(ctx context.Context, dir *peers.Directory, b balancer.Binding) *session.History {
+// suspectGrace is how long a request with an open trace waits for the history of a suspected node. It is enough for a node in the same
+// network that has only missed a probe.
+const suspectGrace = 50 * time.Millisecond
+
+// findHistory asks the other routes for an open session, and returns the first history that arrives, or nil. own is this node's route.
+func (d *Door) findHistory(ctx context.Context, dir *peers.Directory, b balancer.Binding, own peer.EngineID) *session.History {
+	type response struct {
+		node    peer.ID
+		history *session.History
+	}
+
 	query := historyQuery{Session: b.Session.String(), Engine: b.Engine.Name(), Left: b.Left.String()}
 	all := dir.Routes[query.Engine]
-	found := make(chan *session.History, len(all))
+	found := make(chan response, len(all))
 	ask := func(node peer.ID) {
 		// Canceling the slower calls would close their connections.
 		ctx, cancel := context.WithTimeout(d.life.ctx, session.CallTimeout)
@@ -102,28 +113,41 @@ func (d *Door) findHistory(ctx context.Context, dir *peers.Directory, b balancer
 		if err := d.peers.Call(ctx, node, historyPath, query, &h); err != nil {
 			h = nil
 		}
-		found <- h
+		found <- response{node, h}
 	}
 
-	asked := 0
+	var pending []peer.ID
 	for _, r := range all {
 		node := r.Node.ID
 		if node != d.cfg.Self && !d.peers.Avoids(dir, node) && d.spawn(func() { ask(node) }) {
-			asked++
+			pending = append(pending, node)
 		}
 	}
 
-	for range asked {
+	// Gossip may begin to suspect a node only after a floating address has left it, so check repeatedly.
+	for recheck := time.Tick(suspectGrace); len(pending) > 0; {
 		select {
-		case h := <-found:
-			if h != nil {
-				return h
+		case r := <-found:
+			if r.history != nil {
+				return r.history
+			}
+			pending = slices.DeleteFunc(pending, func(node peer.ID) bool { return node == r.node })
+		case <-recheck:
+			// With an open trace, the session takes this route whatever the others respond, so the wait would only complete its reports.
+			// Without one, it may have ended or moved, and its node gets the full time to say so.
+			if d.owner.HasOpenTrace(b.Session, own) && areSuspect(d.cfg.Directory(), pending) {
+				return nil
 			}
 		case <-ctx.Done():
 			return nil
 		}
 	}
 	return nil
+}
+
+// areSuspect reports whether gossip suspects all of the nodes. dir may be nil.
+func areSuspect(dir *peers.Directory, nodes []peer.ID) bool {
+	return dir != nil && !slices.ContainsFunc(nodes, func(node peer.ID) bool { return dir.Nodes[node].Status != peer.StatusSuspect })
 }
 
 func (d *Door) serveHistory(q historyQuery) (*session.History, error) {

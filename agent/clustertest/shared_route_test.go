@@ -107,6 +107,31 @@ func TestSessionKeepsItsReportsWhenItChangesToItsDoor(t *testing.T) {
 	})
 }
 
+func TestSessionThatHasMovedBackWaitsForItsHistoryAtADoorThatSawItLeave(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSharedCluster(t, 2, 2)
+		c.share()
+		owner, other := c.owner()
+		b := c.userOn("wiki", other)
+		for _, to := range []string{"wiki-2", "wiki"} {
+			time.Sleep(4 * time.Second) // Only the user's last door keeps the session.
+			all := c.sessionsAt(owner)
+			s := all[slices.IndexFunc(all, func(s api.Session) bool { return strings.HasPrefix(s.ID, b.session) })]
+			c.succeeds(owner.API().MoveSession(t.Context(), s.ID, api.SessionMove{To: to}))
+			time.Sleep(time.Second) // The traces are copied.
+			c.wantServer("after a move", b.At(owner), to)
+		}
+		time.Sleep(4 * time.Second)
+
+		// The silence is long enough for gossip to suspect the node, but not to declare it failed.
+		c.Net.Cut(owner.Host, other.Host)
+		time.Sleep(3200 * time.Millisecond)
+		time.AfterFunc(1500*time.Millisecond, c.Net.HealAll)
+		c.wantServer("while its node is silent", b, "wiki")
+	})
+}
+
 func TestSessionAtSeveralDoorsCountsOnceAndEndsEverywhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

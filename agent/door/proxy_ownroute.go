@@ -91,7 +91,7 @@ type historyQuery struct {
 	Left    string `json:"left,omitempty"`
 }
 
-// suspectGrace is how long a request with an open trace waits for the history of a suspected node. It is enough for a node in the same
+// suspectGrace is how long a request waits for a suspected node if it can do without the history. It is enough for a node in the same
 // network that has only missed a probe.
 const suspectGrace = 50 * time.Millisecond
 
@@ -133,9 +133,7 @@ func (d *Door) findHistory(ctx context.Context, dir *peers.Directory, b balancer
 			}
 			pending = slices.DeleteFunc(pending, func(node peer.ID) bool { return node == r.node })
 		case <-recheck:
-			// With an open trace, the session takes this route whatever the others respond, so the wait would only complete its reports.
-			// Without one, it may have ended or moved, and its node gets the full time to say so.
-			if d.owner.HasOpenTrace(b.Session, own) && areSuspect(d.cfg.Directory(), pending) {
+			if areSuspect(d.cfg.Directory(), pending) && !d.needsHistory(b.Session, own) {
 				return nil
 			}
 		case <-ctx.Done():
@@ -143,6 +141,17 @@ func (d *Door) findHistory(ctx context.Context, dir *peers.Directory, b balancer
 		}
 	}
 	return nil
+}
+
+// needsHistory reports whether a history can change where a session is served. Otherwise, it only completes the session's reports.
+func (d *Door) needsHistory(id session.ID, own peer.EngineID) bool {
+	// The session may have ended or moved, which only its node would know.
+	if !d.owner.HasOpenTrace(id, own) {
+		return true
+	}
+
+	// If this node remembers that the session has left the engine, only its history shows that it has returned since.
+	return d.owner.Departed(session.Claim{Session: id, Engine: own.Name()}) != nil
 }
 
 // areSuspect reports whether gossip suspects all of the nodes. dir may be nil.

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestUserAtAnotherDoorWaitsForASuspectedNodeOnlyWithoutATrace(t *testing.T) {
+func TestUserWithAnOpenTraceDoesNotWaitForASuspectedNode(t *testing.T) {
 	const ms, never = time.Millisecond, time.Hour
 	for name, tt := range map[string]struct {
 		silence, suspectedAfter time.Duration // of the session's node, from the user's request

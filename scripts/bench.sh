@@ -41,8 +41,10 @@ Usage:
   bench.sh door [--rounds N] [--time DURATION] [--work NAME,...] [--connections N] [--sockets N]
       the door's CPU time per request and memory per WebSocket, compared with HAProxy, nginx and Caddy;
       half an hour on two cores
-      work: get-1k, get-64k, get-10m, post-1k, post-1m, chunked, new-connection, websocket, idle-websocket,
-            idle-websocket-tls, tls-handshake, tls-keep-alive, http2, linear, forwarded, files (a library's, beside nginx)
+      work: day (signed-in browsers, with a log and compression), get-1k, get-64k, get-10m, post-1k, post-1m, chunked,
+            new-connection, websocket, idle-websocket, idle-websocket-tls, tls-handshake, tls-keep-alive, http2, linear,
+            forwarded, costs (a returning user, the log, compression and a new session, beside get-1k),
+            files (a library's, beside nginx)
   bench.sh door --against BINARY --work get-1k,forwarded --rounds 15
       the same, compared with another build of usher: the ratio in each round, the median ratio, and its 95 %
       confidence interval, which needs at least six rounds

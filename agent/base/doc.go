@@ -17,6 +17,7 @@
 //   - locale: translates the texts of web pages
 //   - logs: sets up structured logging
 //   - mail: sends e-mail through an SMTP server
+//   - memo: keeps byte strings in memory by their hashes
 //   - scrub: removes secrets from text
 //   - supervise: runs a program so that none of its children outlives it
 //   - testkit: holds the helpers that the tests of many packages need

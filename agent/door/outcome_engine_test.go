@@ -50,7 +50,7 @@ type outcomeCase struct {
 
 	sees               string // a status, "cut" for a truncated response, or "nothing"
 	requests, failures int    // of all engines
-	isExcused          bool   // the client got no whole response, but the door's own figures count no failure
+	isExcused          bool   // the client got an error or no whole response, but the door's own figures count no failure
 }
 
 const (
@@ -268,7 +268,7 @@ func (s scene) play(c outcomeCase) {
 
 	// An entry door cannot tell why another node has ended a stream.
 	isEndedByOwner := sees == seesCut && c.failures == 0 && !c.isExcused
-	hasFailed := a.status >= 500 && !c.isExcused || err != nil && !c.isExcused && (!isEndedByOwner || s.at != s.owner)
+	hasFailed := !c.isExcused && (a.status >= 500 || err != nil && (!isEndedByOwner || s.at != s.owner))
 	if got := nowAtDoor - atDoor; (got == 1) != hasFailed || got > 1 {
 		s.t.Errorf("the client sees %s, and the entry door counts %d failures", sees, got)
 	}

@@ -88,7 +88,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	if chosen != "" {
 		names = strings.Split(chosen, ",")
 	}
-	if d.works, err = chooseWorks(names, against != "" || d.signedIn); err != nil {
+	if d.works, err = chooseWorks(names, d.signedIn); err != nil {
 		return err
 	}
 	d.proxies = []proxy{{name: usherName, binary: d.Binary}}

@@ -138,11 +138,12 @@ func (w work) compares(peer string) bool {
 // memory reports whether the workload measures memory instead of CPU time.
 func (w work) memory() bool { return w.kind == idle }
 
-// chooseWorks returns the named workloads in their standard order, or all if names is empty. That leaves out files for a pair of ushers,
-// because an older one cannot serve them.
-func chooseWorks(names []string, isPair bool) ([]work, error) {
+// chooseWorks returns the named workloads in their standard order, or all if names is empty. For --signed-in, that leaves out
+// the workloads that have their own users or files.
+func chooseWorks(names []string, signedIn bool) ([]work, error) {
 	if len(names) == 0 {
-		return slices.DeleteFunc(slices.Clone(works[:]), func(w work) bool { return isPair && w.setup.Files }), nil
+		hasOwn := func(w work) bool { return w.kind == day || w.users != "" || w.setup.Files }
+		return slices.DeleteFunc(slices.Clone(works[:]), func(w work) bool { return signedIn && hasOwn(w) }), nil
 	}
 	var out []work
 	for _, w := range works {

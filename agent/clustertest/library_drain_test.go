@@ -19,7 +19,7 @@ func TestDrainWaitsForALibrarysDownloadsButNotForItsReaders(t *testing.T) {
 		c := newLibrarySite(t, "wiki.example")
 		n, text := c.Node(1), strings.Repeat("0123456789", 400_000)
 		c.succeeds(n.putFile(t.Context(), "site", "www/large.txt", text))
-		c.succeeds(n.API().DrainNode(t.Context(), "n2", api.StateChange{}))
+		c.succeeds(n.API().Drain(t.Context(), "n2", api.StateChange{}))
 		time.Sleep(5 * time.Second)
 
 		idle, busy := c.user(c.Node(3)), c.user(c.Node(3))
@@ -37,7 +37,7 @@ func TestDrainWaitsForALibrarysDownloadsButNotForItsReaders(t *testing.T) {
 			testkit.OK(t, err)
 			return node.State
 		}
-		c.succeeds(n.API().DrainNode(t.Context(), "n1", api.StateChange{Then: peer.StateStandby}))
+		c.succeeds(n.API().Drain(t.Context(), "n1", api.StateChange{Then: peer.StateStandby}))
 		if got := state(); got != peer.StateDraining {
 			t.Errorf("during a download, the node is %s, want draining", got)
 		}

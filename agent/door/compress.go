@@ -2,17 +2,14 @@ package door
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"compress/gzip"
-	"crypto/sha256"
 	"io"
 	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
 
-	"github.com/ushercluster/usher/agent/base/memo"
 	"github.com/ushercluster/usher/agent/wire/gzipped"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
@@ -28,12 +25,9 @@ const (
 	compressedPiece = 8 << 10
 )
 
-// Scripts and styles are most of the compressed bytes, and are the same for all users. One of up to maxAsset bytes is held back until it is
-// whole, and looked up by its hash, so a user gets only what the engine has sent for that user's own request.
-const (
-	maxAsset  = 4 << 20
-	maxAssets = 16 << 20 // compressed bytes in memory
-)
+// maxAsset is the size up to which a script or style is held back until it is whole, for gzipped.Assets. These are most of the bytes that
+// a door compresses.
+const maxAsset = 4 << 20
 
 // compressor compresses one response.
 type compressor struct {
@@ -49,7 +43,7 @@ type compressor struct {
 type compressors struct {
 	idle   sync.Pool // of *compressor
 	lent   atomic.Int32
-	assets memo.Cache
+	assets gzipped.Assets
 }
 
 // take returns a compressor that writes to w, or nil if too many are in use. The caller must call its method end.
@@ -97,7 +91,7 @@ func (z *compressor) end(isWhole bool) (err error) {
 
 	var packed []byte
 	if isWhole && z.isAsset {
-		packed = z.packAsset()
+		packed = z.pool.assets.Compress(z.asset)
 	}
 	if cap(z.asset) > maxScratch { // Neither a slow client nor the pool may hold that much.
 		z.asset = nil
@@ -117,24 +111,6 @@ func (z *compressor) end(isWhole bool) (err error) {
 	z.pool.idle.Put(z)
 	z.pool.lent.Add(-1)
 	return err
-}
-
-// packAsset returns the asset compressed.
-func (z *compressor) packAsset() []byte {
-	key := sha256.Sum256(z.asset)
-	if packed := z.pool.assets.Get(key); packed != nil {
-		return packed
-	}
-
-	var b bytes.Buffer
-	z.gzip.Reset(&b)
-	_, _ = z.gzip.Write(z.asset) // Writes to a buffer cannot fail.
-	_ = z.gzip.Close()
-	z.gzip.Reset(nil)
-
-	packed := bytes.Clone(b.Bytes()) // without the buffer's spare capacity
-	z.pool.assets.Add(key, packed, maxAssets)
-	return packed
 }
 
 // compresses reports whether this door compresses responses to the request.
@@ -157,11 +133,8 @@ func (c *compressors) begin(r *request, status int, length int64, f *gzipped.Fac
 		return f.NotModified(r.hasMarkedTag, r.acceptsGzip()), nil
 	}
 
-	isSmall := length >= 0 && length < minCompressed
-	if isSmall || !isCompressible(status, f) {
-		return gzipped.Edit{}, nil
-	}
-	if string(r.Method) == http.MethodHead || !r.acceptsGzip() {
+	isSmall := string(r.Method) == http.MethodHead || length >= 0 && length < minCompressed
+	if isSmall || !isCompressible(status, f) || !r.acceptsGzip() {
 		return gzipped.Edit{}, nil
 	}
 

@@ -110,6 +110,7 @@ func (x *fastPath) appendOwnFields(dst []byte, resp *http1.Response) []byte {
 	if policy := x.r.enginePolicy(resp.Status); policy != "" {
 		dst = append(append(append(dst, page.HeaderCSP+": "...), policy...), '\r', '\n')
 	}
+
 	if x.result.isStarting && x.r.conn.agent != "" {
 		dst = append(dst, fieldWaiting+": 1\r\n"...)
 	}

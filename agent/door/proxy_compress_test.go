@@ -156,8 +156,8 @@ func TestEachUserGetsTheScriptThatTheEngineSentForThatRequest(t *testing.T) {
 				got, err := io.ReadAll(z)
 				if want := script(version, size); err != nil || !bytes.Equal(got, want) {
 					t.Errorf("version %s of %d bytes: got %d bytes, %v; want those of the engine", version, size, len(got), err)
-				} else if at.door.compressors.assets.Get(sha256.Sum256(want)) == nil {
-					t.Errorf("version %s of %d bytes would be compressed again", version, size)
+				} else if a.body != string(at.door.compressors.assets.Compress(want)) {
+					t.Errorf("version %s of %d bytes did not come from the door's assets", version, size)
 				}
 			}
 		}

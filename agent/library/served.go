@@ -16,18 +16,12 @@ const (
 	maxKept     = 16 << 20 // bytes of all libraries
 )
 
-// ServedFile is the open content of a file.
-type ServedFile = interface {
-	io.ReadSeekCloser
-	io.ReaderAt
-}
-
 type keptFile struct{ *bytes.Reader }
 
 func (keptFile) Close() error { return nil }
 
 // OpenServed is like Open, for content that is read again and again.
-func (l *Libraries) OpenServed(ctx context.Context, library uint64, id fsm.Content, size int64) (ServedFile, error) {
+func (l *Libraries) OpenServed(ctx context.Context, library uint64, id fsm.Content, size int64) (io.ReadSeekCloser, error) {
 	if kept := l.served.Get(id); kept != nil {
 		return keptFile{bytes.NewReader(kept)}, nil
 	}

@@ -1,15 +1,11 @@
 package apps
 
 import (
-	"bytes"
-	"compress/gzip"
-	"crypto/sha256"
 	"net/http"
 	"strconv"
 	"strings"
 	"sync/atomic"
 
-	"github.com/ushercluster/usher/agent/base/memo"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/wire/gzipped"
 )
@@ -19,7 +15,6 @@ import (
 const (
 	maxAsset    = 16 << 20 // a larger script or style is sent uncompressed
 	maxBuffered = 64 << 20 // bytes of all responses in progress; further ones are sent uncompressed
-	maxCached   = 32 << 20
 )
 
 // isAsset reports whether a response is a script or style that may be compressed, and returns its size. Streams have no size. Other
@@ -31,26 +26,10 @@ func isAsset(status int, h http.Header, f *gzipped.Facts) (size int64, ok bool) 
 	return size, hasSize && mayChange && f.IsAsset()
 }
 
-// assetCache holds compressed bodies by the hash of their content, so that a user gets only what the app has sent for that user's own
-// request. It is safe for concurrent use, and the zero value is ready to use.
+// assetCache is what the responses of all apps share. It is safe for concurrent use, and the zero value is ready to use.
 type assetCache struct {
 	buffered atomic.Int64 // see maxBuffered
-	bodies   memo.Cache
-}
-
-// compress returns body compressed. The caller must not change the result.
-func (c *assetCache) compress(body []byte) []byte {
-	key := sha256.Sum256(body)
-	packed := c.bodies.Get(key)
-	if packed == nil {
-		var b bytes.Buffer
-		w := gzip.NewWriter(&b)
-		_, _ = w.Write(body) // Writes to a buffer cannot fail.
-		_ = w.Close()
-		packed = bytes.Clone(b.Bytes()) // without the buffer's spare capacity
-		c.bodies.Add(key, packed, maxCached)
-	}
-	return packed
+	bodies   gzipped.Assets
 }
 
 // assetWriter holds back a script or style until it is complete, and sends it compressed. It passes on all other responses.
@@ -110,7 +89,7 @@ func (w *assetWriter) Write(b []byte) (int, error) {
 	if w.body = append(w.body, b...); int64(len(w.body)) < w.reserved {
 		return len(b), nil
 	}
-	packed, h := w.cache.compress(w.body), w.Header()
+	packed, h := w.cache.bodies.Compress(w.body), w.Header()
 	w.body = nil
 	gzipped.Edit{Compresses: true, MarksTag: true}.Apply(h)
 	h.Set("Content-Length", strconv.Itoa(len(packed)))

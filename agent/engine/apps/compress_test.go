@@ -171,10 +171,3 @@ func TestScriptsBeyondTheMemoryLimitAreSentUncompressed(t *testing.T) {
 		t.Error("a style is passed on after another response has ended, want it held back")
 	}
 }
-
-func TestAssetCacheReusesBodies(t *testing.T) {
-	var c assetCache
-	if first, second := c.compress([]byte("a")), c.compress([]byte("a")); &first[0] != &second[0] {
-		t.Error("compress compressed the same content twice, want the cached body")
-	}
-}

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"os"
 	"path"
@@ -39,7 +40,7 @@ func serveStatic(w http.ResponseWriter, v *visit) {
 	site := static.Site{
 		Prefix: v.prefix, Start: path.Clean(filepath.ToSlash(p.version.File)),
 		Has: func(name string) bool { return p.public[name] },
-		Open: func(name string) (static.File, static.Version, error) {
+		Open: func(name string) (io.ReadSeekCloser, static.Version, error) {
 			f, err := os.OpenInRoot(p.version.publicDir(), name)
 			return f, static.Version{Tag: p.version.id}, err // The time of a version goes back in a rollback.
 		},

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"strings"
@@ -30,7 +31,7 @@ type Replicas interface {
 	// Find returns the published version of a file in a folder, which is empty or ends in a slash. name is as its writer has chosen it.
 	Find(v fsm.View, library uint64, folder, name string) (fsm.Version, bool)
 	// OpenServed opens published content, and downloads it first if necessary.
-	OpenServed(ctx context.Context, library uint64, id fsm.Content, size int64) (static.File, error)
+	OpenServed(ctx context.Context, library uint64, id fsm.Content, size int64) (io.ReadSeekCloser, error)
 }
 
 const (
@@ -128,7 +129,7 @@ func (s *libraryServer) serveFile(w http.ResponseWriter, r *http.Request) error 
 			_, isPresent := replicas.Find(v, id, s.folder, name)
 			return isPresent
 		},
-		Open: func(name string) (static.File, static.Version, error) {
+		Open: func(name string) (io.ReadSeekCloser, static.Version, error) {
 			version, _ := replicas.Find(v, id, s.folder, name)
 			f, err := replicas.OpenServed(r.Context(), id, version.Content, version.Size)
 			return f, static.Version{Tag: hex.EncodeToString(version.Content[:16]), Published: version.At.Time()}, err

@@ -97,11 +97,10 @@ func (c *Conn) respond(pause func(struct{}) bool) {
 			return
 		}
 
-		// The rest of a body would be taken for the next request.
 		*w = response{c: c, pause: pause, header: w.header, out: w.out[:0], isHead: string(q.Method) == http.MethodHead}
-		w.isLast = q.ContentLength > 0 || q.Chunked
 		clear(w.header)
-		if !c.serve(w, &q) || w.isLast {
+		hasBody := q.ContentLength > 0 || q.Chunked // Its rest would be taken for the next request.
+		if !c.serve(w, &q) || hasBody {
 			return
 		}
 
@@ -179,10 +178,10 @@ type response struct {
 	header http.Header
 	out    []byte // a buffer
 
-	isHead, isLast bool
-	hasBegun       bool
-	isChunked      bool
-	left           int64 // of a body with a length
+	isHead    bool
+	hasBegun  bool
+	isChunked bool
+	left      int64 // of a body with a length
 }
 
 func (w *response) Header() http.Header { return w.header }
@@ -203,9 +202,6 @@ func (w *response) WriteHeader(status int) {
 	}
 	if w.isChunked {
 		w.out = append(w.out, "Transfer-Encoding: chunked\r\n"...)
-	}
-	if w.isLast {
-		w.out = append(w.out, "Connection: close\r\n"...)
 	}
 	w.put(http1.AppendEnd(w.out))
 }

@@ -34,7 +34,7 @@ func siteOf(files map[string]string, open *int) http.Handler {
 	site := Site{
 		Start: IndexFile,
 		Has:   func(name string) bool { _, has := files[name]; return has },
-		Open: func(name string) (File, Version, error) {
+		Open: func(name string) (io.ReadSeekCloser, Version, error) {
 			*open++
 			return memoryFile{strings.NewReader(files[name]), open}, Version{Tag: "1", Published: time.Unix(1e9, 0)}, nil
 		},
@@ -98,7 +98,7 @@ func TestConnEndsAfterAnExchangeThatIsNotWhole(t *testing.T) {
 		"a short file": {short, []string{"GET / HTTP/1.1\r\nHost: a\r\n\r\n"}, "\r\n\r\nabc"},
 		"a request's body": {
 			siteOf(nil, nil), []string{"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 27\r\n\r\n", "GET / HTTP/1.1\r\nHost: a\r\n\r\n"},
-			"Connection: close\r\n",
+			"files to download",
 		},
 	} {
 		c := NewConn(tc.h)

@@ -27,13 +27,7 @@ type Site struct {
 	// private file's name.
 	Has func(name string) bool
 	// Open opens a file of the site.
-	Open func(name string) (File, Version, error)
-}
-
-// File is the open content of a file.
-type File = interface {
-	io.ReadSeekCloser
-	io.ReaderAt
+	Open func(name string) (io.ReadSeekCloser, Version, error)
 }
 
 // Version identifies the content of a file.
@@ -122,14 +116,15 @@ func (s *Site) sendNotFound(w http.ResponseWriter, r *http.Request) {
 
 	w.WriteHeader(http.StatusNotFound)
 	if r.Method != http.MethodHead {
-		_, _ = io.Copy(w, io.NewSectionReader(f, 0, size)) // The status has been sent, so a failure can only end the response.
+		_, _ = f.Seek(0, io.SeekStart)
+		_, _ = io.Copy(w, f) // The status has been sent, so a failure can only end the response.
 	}
 }
 
-// describe sets the headers that every file gets.
-func describe(h http.Header, name string, f io.ReaderAt) {
+// describe sets the headers that every file gets. It reads from f, so the caller must seek afterward.
+func describe(h http.Header, name string, f io.Reader) {
 	var start [startSize]byte
-	n, _ := f.ReadAt(start[:], 0) // Most files are shorter, and sending the file meets any other error again.
+	n, _ := io.ReadFull(f, start[:]) // Most files are shorter, and sending the file meets any other error again.
 
 	h.Set("Content-Type", contentType(name, start[:n]))
 	h.Set("Cache-Control", "private, no-cache")

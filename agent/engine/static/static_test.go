@@ -1,6 +1,7 @@
 package static
 
 import (
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -45,7 +46,7 @@ func TestSiteRespondsLikeAWebServer(t *testing.T) {
 	site := Site{
 		NotFound: NotFoundFile,
 		Has:      func(name string) bool { return !strings.HasPrefix(name, "missing") },
-		Open: func(string) (File, Version, error) {
+		Open: func(string) (io.ReadSeekCloser, Version, error) {
 			f, err := os.Open(file)
 			return f, Version{Tag: "1", Published: published}, err
 		},

@@ -1,4 +1,4 @@
-// Package gzipped has the rules for the headers of a response that a proxy compresses.
+// Package gzipped has what the proxies that compress responses share.
 package gzipped
 
 import (
@@ -192,7 +192,8 @@ func AppendRestored(dst, list []byte) []byte {
 func RestoreTags(h http.Header) (marked bool) {
 	for _, name := range [...]string{"If-Match", "If-None-Match"} {
 		list := strings.Join(h[name], ", ")
-		if marked = strings.Contains(list, tagSuffix); marked {
+		marked = strings.Contains(list, tagSuffix)
+		if marked {
 			h[name] = []string{string(AppendRestored(nil, []byte(list)))}
 		}
 	}

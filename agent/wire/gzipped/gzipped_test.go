@@ -18,3 +18,11 @@ func TestEngineGetsItsOwnTagsBack(t *testing.T) {
 		t.Errorf("a tag without its prefix was restored to %s", got)
 	}
 }
+
+func TestEqualAssetsAreCompressedOnce(t *testing.T) {
+	var a Assets
+	first, other, second := a.Compress([]byte("a")), a.Compress([]byte("b")), a.Compress([]byte("a"))
+	if &first[0] != &second[0] || string(first) == string(other) {
+		t.Errorf("a, b and a again became %x, %x and %x, want the first result reused only for a", first, other, second)
+	}
+}

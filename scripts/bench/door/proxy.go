@@ -112,7 +112,10 @@ func (d *driver) open(ctx context.Context, p proxy, s proxySetup, dir string) (t
 	if err != nil {
 		return t, err
 	}
-	if err = d.answers(ctx, t.address, s.TLS); err == nil && (p.name == signedName || p.ours() && s.SignIn) {
+
+	err = d.answers(ctx, t.address, s.TLS)
+	signsIn := p.name == signedName || p.ours() && s.SignIn
+	if err == nil && signsIn {
 		t.cookie, err = d.signIn(ctx, t, s)
 	}
 	if err != nil {

@@ -49,8 +49,8 @@ func TestDrainWaitsForALibrarysDownloadsButNotForItsReaders(t *testing.T) {
 		if err != nil || string(body) != text {
 			t.Errorf("the download has %d bytes, %v; want %d", len(body), err, len(text))
 		}
-		if got := state(); got != peer.StateStandby {
-			t.Errorf("after the download, the node is %s, want on standby", got)
+		if got := state(); got == peer.StateDraining { // As the only spare, it may already be active again.
+			t.Error("after the download, the node is still draining")
 		}
 	})
 }

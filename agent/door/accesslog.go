@@ -47,7 +47,8 @@ func (r *request) accessLine(a *result) accessLine {
 		method: r.Method, host: r.client.host, request: r.id, document: r.document, user: r.user,
 		client: r.client.addr.IP, engine: a.engine, session: a.session, code: a.code,
 	}
-	line.path = keep(appendReadable(r.scratch, r.wholePath()))
+	path := r.wholePath()
+	line.path = keep(appendReadable(r.scratch, path))
 	if r.set.AccessFormat != AccessCombined {
 		return line
 	}

@@ -35,8 +35,8 @@ type compressor struct {
 	pieces *bufio.Writer // gzip writes a few hundred bytes at a time, and each write would become a chunk
 	pool   *compressors
 
-	isAsset bool
-	asset   []byte // the body so far
+	held  int64  // the length of a body that is held back for gzipped.Assets, or else 0
+	asset []byte // that body so far
 }
 
 // compressors is a bounded pool. The zero value is ready to use.
@@ -47,7 +47,7 @@ type compressors struct {
 }
 
 // take returns a compressor that writes to w, or nil if too many are in use. The caller must call its method end.
-func (c *compressors) take(w io.Writer, isAsset bool) *compressor {
+func (c *compressors) take(w io.Writer) *compressor {
 	if c.lent.Add(1) > maxCompressors {
 		c.lent.Add(-1)
 		return nil
@@ -59,7 +59,6 @@ func (c *compressors) take(w io.Writer, isAsset bool) *compressor {
 		z.gzip, _ = gzip.NewWriterLevel(nil, gzip.BestSpeed) // fails only for an invalid level
 	}
 
-	z.isAsset, z.asset = isAsset, z.asset[:0]
 	z.pieces.Reset(w)
 	z.gzip.Reset(z.pieces)
 	return z
@@ -67,7 +66,7 @@ func (c *compressors) take(w io.Writer, isAsset bool) *compressor {
 
 // write adds a piece of the body.
 func (z *compressor) write(p []byte) error {
-	if z.isAsset {
+	if z.held > 0 {
 		z.asset = append(z.asset, p...)
 		return nil
 	}
@@ -75,9 +74,9 @@ func (z *compressor) write(p []byte) error {
 	return err
 }
 
-// flush writes what the client needs to decompress the body so far, unless that is an asset. z may be nil.
+// flush writes what the client needs to decompress the body so far, unless that is held back. z may be nil.
 func (z *compressor) flush() error {
-	if z == nil || z.isAsset {
+	if z == nil || z.held > 0 {
 		return nil
 	}
 	return cmp.Or(z.gzip.Flush(), z.pieces.Flush())
@@ -90,9 +89,11 @@ func (z *compressor) end(isWhole bool) (err error) {
 	}
 
 	var packed []byte
-	if isWhole && z.isAsset {
+	if isWhole && z.held > 0 {
 		packed = z.pool.assets.Compress(z.asset)
 	}
+	z.pool.assets.Release(z.held)
+	z.held = 0
 	if cap(z.asset) > maxScratch { // Neither a slow client nor the pool may hold that much.
 		z.asset = nil
 	}
@@ -138,9 +139,15 @@ func (c *compressors) begin(r *request, status int, length int64, f *gzipped.Fac
 		return gzipped.Edit{}, nil
 	}
 
-	z := c.take(w, f.IsAsset() && length > 0 && length <= maxAsset)
+	z := c.take(w)
 	if z == nil {
 		return gzipped.Edit{}, nil
+	}
+
+	// An HTTP/1.0 client would take a body that breaks off while it is held back for an empty one.
+	mayHold := length > 0 && length <= maxAsset && r.Minor > 0
+	if mayHold && f.IsAsset() && c.assets.Reserve(length) {
+		z.held, z.asset = length, slices.Grow(z.asset[:0], int(length))
 	}
 	return f.Compressed(), z
 }

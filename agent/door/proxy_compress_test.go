@@ -11,12 +11,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/wire/gzipped"
 )
 
 // TestOnlyCompressibleResponsesAreGzippedOnce checks that compressible responses are gzipped exactly once through any door, and
@@ -161,17 +163,27 @@ func TestEachUserGetsTheScriptThatTheEngineSentForThatRequest(t *testing.T) {
 				}
 			}
 		}
+
+		// With the memory for held responses used up, a script is compressed as it arrives.
+		synctest.Wait()
+		if !at.door.compressors.assets.Reserve(gzipped.MaxHeld) {
+			t.Error("finished responses still count as held back")
+		}
+		a := b.get(at, "/app.js", "Accept-Encoding", "gzip", "X-Size", "200000")
+		if a.header.Get("Content-Encoding") != "gzip" || a.body == string(at.door.compressors.assets.Compress(script("", 200_000))) {
+			t.Errorf("beyond the limit, a script has the headers %v, and was held back or not compressed", a.header)
+		}
 	})
 }
 
 func TestNumberOfConcurrentCompressorsIsLimited(t *testing.T) {
 	var c compressors
 	for range maxCompressors {
-		if c.take(io.Discard, false) == nil {
+		if c.take(io.Discard) == nil {
 			t.Fatal("take = nil below the limit, want a compressor")
 		}
 	}
-	if c.take(io.Discard, false) != nil || c.lent.Load() != maxCompressors {
+	if c.take(io.Discard) != nil || c.lent.Load() != maxCompressors {
 		t.Error("take exceeded the limit of compressors")
 	}
 }

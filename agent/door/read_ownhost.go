@@ -1,7 +1,5 @@
 package door
 
-import "slices"
-
 // A document can have a host of its own. The door puts the document's name in front of the paths at that host, before it reads anything
 // else from them. Grants, sessions and engines thus see the same request as at the shared host, and cannot disagree about its document.
 
@@ -28,7 +26,9 @@ func (r *request) wholePath() []byte {
 	case r.publicPath != nil:
 		return r.publicPath
 	case r.prefix != nil:
-		return slices.Concat(r.prefix, r.Path)
+		begin := len(r.scratch)
+		r.scratch = append(append(r.scratch, r.prefix...), r.Path...)
+		return r.scratchSince(begin)
 	}
 	return r.Path
 }

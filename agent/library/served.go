@@ -20,12 +20,40 @@ type keptFile struct{ *bytes.Reader }
 
 func (keptFile) Close() error { return nil }
 
-// OpenServed is like Open, for content that is read again and again.
+// OpenServed is like Open, for content that is read again and again. It returns once ctx has ended, even if the disk does not respond.
 func (l *Libraries) OpenServed(ctx context.Context, library uint64, id fsm.Content, size int64) (io.ReadSeekCloser, error) {
 	if kept := l.served.Get(id); kept != nil {
 		return keptFile{bytes.NewReader(kept)}, nil
 	}
 
+	return untilDone(ctx, func() (io.ReadSeekCloser, error) { return l.openAndKeep(ctx, library, id, size) })
+}
+
+// untilDone returns the result of open, or the cause of ctx if that ends first. A system call cannot be canceled, so open may outlive it.
+func untilDone(ctx context.Context, open func() (io.ReadSeekCloser, error)) (io.ReadSeekCloser, error) {
+	var f io.ReadSeekCloser
+	opened := make(chan error)
+	go func() {
+		var err error
+		f, err = open()
+		select {
+		case opened <- err:
+		case <-ctx.Done():
+			if err == nil {
+				_ = f.Close() // Nobody has read it.
+			}
+		}
+	}()
+
+	select {
+	case err := <-opened:
+		return f, err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+func (l *Libraries) openAndKeep(ctx context.Context, library uint64, id fsm.Content, size int64) (io.ReadSeekCloser, error) {
 	f, err := l.Open(ctx, library, id, size)
 	if err != nil {
 		return nil, err

@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"sync/atomic"
 
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/wire/gzipped"
@@ -12,10 +11,7 @@ import (
 
 // The engine compresses the apps' scripts and styles, which most Python frameworks send as they are. See docs/adr/0086.
 
-const (
-	maxAsset    = 16 << 20 // a larger script or style is sent uncompressed
-	maxBuffered = 64 << 20 // bytes of all responses in progress; further ones are sent uncompressed
-)
+const maxAsset = 16 << 20 // a larger script or style is sent uncompressed
 
 // isAsset reports whether a response is a script or style that may be compressed, and returns its size. Streams have no size. Other
 // types are left alone, and so is no-store, because they may hold a secret next to text from the request (BREACH).
@@ -26,33 +22,27 @@ func isAsset(status int, h http.Header, f *gzipped.Facts) (size int64, ok bool) 
 	return size, hasSize && mayChange && f.IsAsset()
 }
 
-// assetCache is what the responses of all apps share. It is safe for concurrent use, and the zero value is ready to use.
-type assetCache struct {
-	buffered atomic.Int64 // see maxBuffered
-	bodies   gzipped.Assets
-}
-
 // assetWriter holds back a script or style until it is complete, and sends it compressed. It passes on all other responses.
 type assetWriter struct {
 	http.ResponseWriter
-	cache     *assetCache
+	assets    *gzipped.Assets
 	on        bool   // door.compress is not set to false
 	wanted    bool   // the request is a GET that accepts gzip
 	markedTag bool   // see gzipped.RestoreTags
 	body      []byte // what has been held back; nil if the response is passed on
-	reserved  int64  // its share of assetCache.buffered
+	reserved  int64  // see gzipped.Assets.Reserve
 }
 
-// writer returns the writer for the response to r, and restores the ETags in r. The caller must close it.
-func (c *assetCache) writer(w http.ResponseWriter, r *http.Request) *assetWriter {
+// newAssetWriter returns the writer for the response to r, and restores the ETags in r. The caller must close it.
+func newAssetWriter(assets *gzipped.Assets, w http.ResponseWriter, r *http.Request) *assetWriter {
 	accepted, _ := gzipped.Accepted([]byte(strings.Join(r.Header["Accept-Encoding"], ",")))
 	return &assetWriter{
-		ResponseWriter: w, cache: c, on: r.Header.Get(engine.HeaderCompress) != engine.CompressOff,
+		ResponseWriter: w, assets: assets, on: r.Header.Get(engine.HeaderCompress) != engine.CompressOff,
 		wanted: accepted && r.Method == http.MethodGet, markedTag: gzipped.RestoreTags(r.Header),
 	}
 }
 
-func (w *assetWriter) close() { w.cache.buffered.Add(-w.reserved) }
+func (w *assetWriter) close() { w.assets.Release(w.reserved) }
 
 // Unwrap lets streams flush, and WebSockets take over the connection.
 func (w *assetWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
@@ -65,21 +55,12 @@ func (w *assetWriter) WriteHeader(status int) {
 		facts.NotModified(w.markedTag, w.on && w.wanted).Apply(h)
 	case ok && w.on:
 		facts.Uncompressed().Apply(h)
-		if w.wanted && w.reserve(size) {
-			w.body = make([]byte, 0, size)
+		if w.wanted && w.assets.Reserve(size) {
+			w.reserved, w.body = size, make([]byte, 0, size)
 			return
 		}
 	}
 	w.ResponseWriter.WriteHeader(status)
-}
-
-func (w *assetWriter) reserve(size int64) bool {
-	if w.cache.buffered.Add(size) > maxBuffered {
-		w.cache.buffered.Add(-size)
-		return false
-	}
-	w.reserved = size
-	return true
 }
 
 func (w *assetWriter) Write(b []byte) (int, error) {
@@ -89,7 +70,7 @@ func (w *assetWriter) Write(b []byte) (int, error) {
 	if w.body = append(w.body, b...); int64(len(w.body)) < w.reserved {
 		return len(b), nil
 	}
-	packed, h := w.cache.bodies.Compress(w.body), w.Header()
+	packed, h := w.assets.Compress(w.body), w.Header()
 	w.body = nil
 	gzipped.Edit{Compresses: true, MarksTag: true}.Apply(h)
 	h.Set("Content-Length", strconv.Itoa(len(packed)))

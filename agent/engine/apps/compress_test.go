@@ -16,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/wire/gzipped"
 )
 
 // script returns a body that is larger than the proxy's buffer, so that it arrives in parts.
@@ -146,11 +147,11 @@ func TestTruncatedScriptFails(t *testing.T) {
 }
 
 func TestScriptsBeyondTheMemoryLimitAreSentUncompressed(t *testing.T) {
-	var c assetCache
+	var c gzipped.Assets
 	begin := func(size int) (w *assetWriter, heldBack bool) {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.Header.Set("Accept-Encoding", "gzip")
-		w = c.writer(httptest.NewRecorder(), r)
+		w = newAssetWriter(&c, httptest.NewRecorder(), r)
 		w.Header().Set("Content-Type", "text/css")
 		w.Header().Set("Content-Length", strconv.Itoa(size))
 		w.WriteHeader(http.StatusOK)
@@ -160,11 +161,11 @@ func TestScriptsBeyondTheMemoryLimitAreSentUncompressed(t *testing.T) {
 		t.Error("a style above maxAsset is held back, want it passed on")
 	}
 	var last *assetWriter
-	for range maxBuffered / maxAsset {
+	for range gzipped.MaxHeld / maxAsset {
 		last, _ = begin(maxAsset)
 	}
 	if _, held := begin(2000); held {
-		t.Error("a style beyond maxBuffered is held back, want it passed on")
+		t.Error("a style beyond gzipped.MaxHeld is held back, want it passed on")
 	}
 	last.close()
 	if _, held := begin(maxAsset); !held {

@@ -157,7 +157,7 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.release(v)
-	assets := s.assets.writer(w, r)
+	assets := newAssetWriter(&s.assets, w, r)
 	defer assets.close()
 	if v.process.version.static {
 		serveStatic(assets, v)

@@ -21,6 +21,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/wire/gzipped"
 	"github.com/ushercluster/usher/agent/wire/resume"
 )
 
@@ -48,7 +49,7 @@ type Server struct {
 	o         Options
 	api       http.Handler
 	transport *http.Transport
-	assets    assetCache
+	assets    gzipped.Assets
 	temporary bool            // Close removes StateDir
 	boot      string          // a prefix that tells this server's cursors from those of an earlier start
 	wake      chan struct{}   // requests a scan

@@ -1,6 +1,7 @@
 package static
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"net"
@@ -131,7 +132,7 @@ func (c *Conn) serve(w *response, q *http1.Request) bool {
 		}
 	}
 
-	// Only the download of missing content can take long, and that precedes the response.
+	// The handler may have to download the file, or wait for its disk.
 	ctx := c.ctx
 	if !c.deadline.IsZero() {
 		var cancel context.CancelFunc
@@ -178,50 +179,48 @@ type response struct {
 	header http.Header
 	out    []byte // a buffer
 
-	isHead    bool
-	hasBegun  bool
-	isChunked bool
-	left      int64 // of a body with a length
+	isHead   bool
+	status   int // 0 until the handler has chosen one
+	hasBegun bool
+	left     int64 // of the body
 }
 
 func (w *response) Header() http.Header { return w.header }
 
-func (w *response) WriteHeader(status int) {
+func (w *response) WriteHeader(status int) { w.status = status }
+
+// begin sends the header section, unless that has been done. A body without a length is the text of an error or a redirect, which comes in
+// one Write of size bytes.
+func (w *response) begin(size int) {
+	if w.hasBegun {
+		return
+	}
 	w.hasBegun = true
-	w.out, _ = http1.AppendStatusLine(w.out[:0], status, "") // Handlers use only valid codes.
+
+	if w.header["Content-Length"] == nil && w.status != http.StatusNotModified {
+		w.header.Set("Content-Length", strconv.Itoa(size))
+	}
+	if !w.isHead {
+		w.left, _ = strconv.ParseInt(w.header.Get("Content-Length"), 10, 64) // A 304 has none.
+	}
+
+	w.out, _ = http1.AppendStatusLine(w.out[:0], cmp.Or(w.status, http.StatusOK), "") // Handlers use only valid codes.
 	for name, values := range w.header {
 		for _, v := range values {
 			w.out, _ = http1.AppendField(w.out, name, v) // An invalid header is omitted.
 		}
 	}
-
-	if hasBody := !w.isHead && status != http.StatusNotModified; hasBody {
-		var err error
-		w.left, err = strconv.ParseInt(w.header.Get("Content-Length"), 10, 64)
-		w.isChunked = err != nil
-	}
-	if w.isChunked {
-		w.out = append(w.out, "Transfer-Encoding: chunked\r\n"...)
-	}
 	w.put(http1.AppendEnd(w.out))
 }
 
 func (w *response) Write(p []byte) (int, error) {
-	if !w.hasBegun {
-		w.WriteHeader(http.StatusOK)
-	}
-
-	piece := p
-	switch {
-	case w.isChunked:
-		piece = http1.AppendChunk(w.out[:0], p)
-	case int64(len(p)) > w.left: // That includes the body of a response to HEAD.
+	w.begin(len(p))
+	if int64(len(p)) > w.left { // That includes the body of a response to HEAD.
 		return 0, http.ErrContentLength
-	default:
-		w.left -= int64(len(p))
 	}
 
-	if !w.put(piece) {
+	w.left -= int64(len(p))
+	if !w.put(p) {
 		return 0, net.ErrClosed
 	}
 	return len(p), nil
@@ -241,8 +240,8 @@ func (w *response) put(p []byte) bool {
 
 // finish ends the response, and reports whether it is whole.
 func (w *response) finish() bool {
-	if w.isChunked {
-		return w.put(http1.AppendEnd(http1.AppendLastChunk(w.out[:0])))
+	if w.status != 0 { // Otherwise the handler has given up.
+		w.begin(0)
 	}
 	return w.hasBegun && w.left == 0
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -64,6 +65,9 @@ func TestConnRespondsAsItsHandlerDoesInBuffersOfAnySize(t *testing.T) {
 			testkit.OK(t, err)
 			want := httptest.NewRecorder()
 			h.ServeHTTP(want, r)
+			if want.Header().Get("Content-Length") == "" && want.Code != http.StatusNotModified {
+				want.Header().Set("Content-Length", strconv.Itoa(want.Body.Len()))
+			}
 			if r.Method == http.MethodHead {
 				want.Body.Reset()
 			}

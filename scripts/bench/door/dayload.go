@@ -44,7 +44,7 @@ func (t *task) day() error {
 
 // prepare checks each response byte by byte, and ends the sessions whose users will return.
 func (all *dayLoad) prepare() (err error) {
-	c, err := all.t.connect("http/1.1")
+	c, err := all.t.connect()
 	if err != nil {
 		return err
 	}

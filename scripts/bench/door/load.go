@@ -142,7 +142,7 @@ func (t *task) introduce(s io.ReadWriter) (string, error) {
 
 // newSession is introduce on a connection of its own.
 func (t *task) newSession() (string, error) {
-	c, err := t.connect("http/1.1")
+	c, err := t.connect()
 	if err != nil {
 		return "", err
 	}
@@ -166,7 +166,7 @@ func (t *task) endedCookie(s io.ReadWriter) (string, error) {
 
 // comeBack lets one user return after the end of a session. The door remembers that for a minute.
 func (t *task) comeBack() error {
-	c, err := t.connect("http/1.1")
+	c, err := t.connect()
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (t *task) verify() (err error) {
 	if t.Size == 0 {
 		return nil
 	}
-	s, err := t.connect("http/1.1")
+	s, err := t.connect()
 	if err != nil {
 		return err
 	}
@@ -231,12 +231,12 @@ func (t *task) verify() (err error) {
 	return nil
 }
 
-// connect opens a blocking connection, over TLS if the task says so.
-func (t *task) connect(protocol string) (io.ReadWriteCloser, error) {
+// connect opens a blocking HTTP/1.1 connection, over TLS if the task says so.
+func (t *task) connect() (io.ReadWriteCloser, error) {
 	if !t.TLS {
 		return dial(t.Address)
 	}
-	config, err := t.tlsConfig(protocol)
+	config, err := t.tlsConfig("http/1.1")
 	if err != nil {
 		return nil, err
 	}

@@ -150,7 +150,7 @@ func (t *task) idle() (s sample, err error) {
 	}()
 	open := func(n int) error {
 		for range n {
-			c, err := t.connect("http/1.1")
+			c, err := t.connect()
 			if err != nil {
 				return err
 			}

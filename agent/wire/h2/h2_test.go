@@ -3,6 +3,7 @@ package h2_test
 import (
 	"bytes"
 	"cmp"
+	"encoding/base64"
 	"errors"
 	"io"
 	"net"
@@ -231,6 +232,25 @@ func TestWebSocketPassesBytesAndClosesCleanly(t *testing.T) {
 			t.Errorf("after END_STREAM: %+v, want END_STREAM and no reset", a)
 		}
 	})
+}
+
+func TestEachWebSocketHasItsOwnKey(t *testing.T) {
+	keys := make(chan string, 2)
+	handler := func(_ http.ResponseWriter, r *http.Request) { keys <- r.Header.Get("Sec-WebSocket-Key") }
+
+	withServer(t, handler, nil, func(u *frameClient) {
+		for _, id := range []uint32{1, 3} {
+			u.head(id, false, ":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: /ws",
+				"sec-websocket-version: 13")
+			u.answer(id)
+		}
+	})
+
+	first, second := <-keys, <-keys
+	decoded, err := base64.StdEncoding.DecodeString(first)
+	if first == second || err != nil || len(decoded) != 16 {
+		t.Errorf("the keys are %s and %s, want different ones of 16 bytes", first, second)
+	}
 }
 
 // A client sends a last WebSocket message and resets the stream, as a browser does when its tab is closed. The handler starts reading

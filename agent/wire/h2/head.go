@@ -1,6 +1,8 @@
 package h2
 
 import (
+	"crypto/rand"
+	"encoding/base64"
 	"strconv"
 	"strings"
 
@@ -169,9 +171,11 @@ func (h *head) appendRequest(dst []byte, ended bool) ([]byte, bool) {
 		dst = appendLine(dst, "cookie", h.cookie)
 	}
 	if h.isConnect() {
-		// A constant key is enough. It only proves that the client speaks WebSocket, which the CONNECT has shown, and the engine's
-		// Sec-WebSocket-Accept is dropped.
-		dst = append(dst, "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: dXNoZXIgc2F5cyBoZWxsbw==\r\n"...)
+		// The key must be random (RFC 6455 4.1), and many servers tell their clients apart by it.
+		var key [16]byte
+		_, _ = rand.Read(key[:]) // It never fails.
+		dst = append(dst, "Connection: Upgrade\r\nUpgrade: websocket\r\n"...)
+		dst = appendLine(dst, "Sec-WebSocket-Key", base64.StdEncoding.EncodeToString(key[:]))
 	}
 	if chunked {
 		dst = append(dst, "Transfer-Encoding: chunked\r\n"...)

@@ -35,10 +35,7 @@ func serveTry(mux *http.ServeMux) {
 		}
 		defer c.CloseNow()
 		c.SetReadLimit(2 << 20)
-		kind, message := websocket.MessageText, []byte("http/1.1")
-		if r.Header.Get("Sec-WebSocket-Key") == "dXNoZXIgc2F5cyBoZWxsbw==" { // the door supplies this key, because HTTP/2 has none
-			message = []byte("h2")
-		}
+		kind, message := websocket.MessageText, []byte("greeted")
 		for err == nil && c.Write(r.Context(), kind, message) == nil {
 			kind, message, err = c.Read(r.Context())
 		}

@@ -5,13 +5,16 @@
 # try_page BROWSER... opens try.html in the browser. The page visits each door and posts its results to the engine.
 try_page() {
   local n until=$((SECONDS + 180)) said
-  local want='protocol=h2 many=300 upload=true download=8388608 cancelled=200 websocket=h2,true,1000 page=refused'
+  local want='protocol=h2 many=300 upload=true download=8388608 cancelled=200 websocket=greeted,true,1000 page=refused'
+  on 1 setting set door.access_log_format combined >/dev/null # An engine cannot tell which protocol a WebSocket has used.
+  on 1 setting set door.access_log all >/dev/null
   HOME=$cluster "$@" "https://${doors[1]}/try#${doors[2]},${doors[3]}" >"$cluster/browser.log" 2>&1 &
   engines[0]=$! # so that stop_cluster stops the browser too
   until grep -qs "^said ${doors[3]} " "$cluster"/engine?.log || [ "$SECONDS" -ge "$until" ]; do sleep 0.2; done
   for n in 1 2 3; do
     said=$(sed -n "s/^said ${doors[n]} //p" "$cluster"/engine?.log)
     check "through n$n: ${said:-nothing}" [ "$said" = "$want" ]
+    check "its WebSocket used HTTP/2" grep -q '"GET /echo HTTP/2' "$cluster/n$n.log"
   done
   check "one engine has served all three" [ "$(grep -l '^said ' "$cluster"/engine?.log | wc -l)" = 1 ]
 }

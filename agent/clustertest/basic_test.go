@@ -41,6 +41,13 @@ func TestUserTokenWorksAsThePasswordOfBasicAuthentication(t *testing.T) {
 				t.Errorf("with a wrong token: %v, want 401", got)
 			}
 
+			for _, accept := range []string{"text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2", "text/html, image/gif, image/jpeg, */*; q=0.2"} {
+				got := c.user(n).Get("/", "User-Agent", "Java/17", "Accept", accept)
+				if !slices.Contains(got.header.Values("Www-Authenticate"), `Basic realm="usher"`) {
+					t.Errorf("Java got %v, want a challenge", got)
+				}
+			}
+
 			for _, tt := range []struct {
 				header, value string
 				isOffered     bool

@@ -377,7 +377,7 @@ func (r *request) destination() signin.Destination {
 	accept, _ := r.Get("accept")
 	switch {
 	// Without Sec-Fetch-Dest, only the Accept header shows that a browser is loading a page.
-	case told, r.WebSocket, len(dest) == 0 && !bytes.Contains(accept, []byte("text/html")):
+	case told, r.WebSocket, len(dest) == 0 && !asksForPage(accept):
 		return signin.ForData
 	case get:
 		return signin.ForPage
@@ -385,6 +385,13 @@ func (r *request) destination() signin.Destination {
 		return signin.ForFormResult
 	}
 	return signin.ForData
+}
+
+// asksForPage reports whether an Accept header asks for HTML. Java's HttpURLConnection does so by default, whatever the program wants.
+// User-Agent must not decide, because text browsers and scripts that fill in the sign-in form do not call themselves Mozilla.
+func asksForPage(accept []byte) bool {
+	const javaDefault = "text/html, image/gif, image/jpeg, *"
+	return bytes.Contains(accept, []byte("text/html")) && !bytes.HasPrefix(accept, []byte(javaDefault))
 }
 
 // signInCookieKind returns the kind of the sign-in cookies. Over TLS, no other host can plant them. The kind depends on the settings

@@ -5,6 +5,9 @@ go 1.27.0
 // Without this, TLS 1.2 clients get P-384, whose key exchange takes about six times as long as that of X25519.
 godebug tlsdemote256ecc=0
 
+// Some devices make certificates with a negative serial number, which OpenSSL accepts.
+godebug x509negativeserial=1
+
 require (
 	github.com/Azure/go-ntlmssp v0.1.1
 	github.com/agnivade/levenshtein v1.2.2

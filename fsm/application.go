@@ -393,10 +393,8 @@ func (a *Application) normalize(level uint32) *Error {
 	}
 	for _, host := range a.Hosts {
 		name, path, below := strings.Cut(host, "/")
-		if below && (level < levelSignIn || !ValidPrefix(path)) {
-			return refuse(CodeInvalid,
-				"%q: a path must begin and end with '/', and its segments may contain only letters, digits and -._~, such as /wiki/",
-				clip("/"+path, 64))
+		if err := checkHostPath(path, level); below && err != nil {
+			return err
 		}
 		isAny := name == AnyHost && level >= LevelAnyHost
 		if !ValidHost(name) && !isAny {
@@ -449,6 +447,24 @@ func (a *Application) normalizeSettings(level uint32) *Error {
 	}
 	a.Settings = out
 	return nil
+}
+
+// checkHostPath validates what follows the first slash in an application's host.
+func checkHostPath(path string, level uint32) *Error {
+	checked, dots := path, ""
+	if level >= LevelWellKnown {
+		dots = "; only /.well-known/ may begin with a dot"
+		if strings.HasPrefix(path, ".well-known/") {
+			checked = path[1:]
+		}
+	}
+
+	if level >= levelSignIn && ValidPrefix(checked) {
+		return nil
+	}
+	return refuse(CodeInvalid,
+		"%q: a path must begin and end with '/', and its segments may contain only letters, digits and -._~, such as /wiki/%s",
+		clip("/"+path, 64), dots)
 }
 
 // ValidPrefix accepts a sequence of simple path segments, each ending in a slash. It rejects anything that engines could interpret

@@ -42,3 +42,20 @@ func TestSlowStartEndsAtLevel18UnlessItWasSet(t *testing.T) {
 		}
 	}
 }
+
+func TestPrefixMayBeWellKnownFromLevel18(t *testing.T) {
+	put := func(host string) *PutApplication {
+		return &PutApplication{Application: Application{Name: "a", Hosts: []string{host}, Engines: []string{"a"}}}
+	}
+
+	r := newRecorder(t, "")
+	r.ok(initAtLevel(1, 17))
+	r.no(put("a.example/.well-known/"))
+
+	r.toLevel(18)
+	r.ok(put("a.example/.well-known/"))
+	r.ok(put("a.example/.well-known/matrix/"))
+	for _, prefix := range []string{".git/", ".well-known2/", ".well-known/../", "a/.well-known/"} {
+		r.no(put("a.example/" + prefix))
+	}
+}

@@ -101,6 +101,9 @@ const (
 	levelCodeHash     = 17 // the state's hashes cover a rejection's code, and not its text
 	LevelOverlapField = 17 // a run records in a field that it was skipped for an overlap
 	levelWarningList  = 17 // a replica reports its warnings as a list, and not in the text of its problem
+
+	LevelWellKnown       = 18 // an application's prefix, and the folder of a library that it serves, can be .well-known
+	LevelNegativeSerials = 18 // an engine's certificate can have a negative serial number
 )
 
 // FeatureLevel returns the cluster's feature level, or 0 if there is no cluster yet.

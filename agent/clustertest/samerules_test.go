@@ -45,8 +45,7 @@ var statedDifferences = map[string]string{
 	"HTTPS ends although users sign in": "the file also widens access",
 	"HTTPS ends without sign-in":        "the file widens access",
 
-	// A file may be an export, may come before its machines, and is never completed.
-	"a path ends in a slash":                  "the file asks instead of refusing",
+	// A file may come before its machines, and is never completed.
 	"an engine does not respond":              "the file warns instead of refusing",
 	"a grant names the unused default":        "the file warns instead of refusing",
 	"a new application lacks HTTPS":           "the route adds it, and the file is refused with the line to add",
@@ -448,8 +447,8 @@ func TestStoredPathWithSlashStaysAndIsReportedWhilePagesBelowAreOpen(t *testing.
 		c := safeguardSite(t, append(slices.Clip(givenSignIn), grantTo("all", "wiki", wholeApplication, "signed-in"))...)
 		const file = `grants: {hr: {application: wiki, path: /hr/, reach: path, to: ["group:%s"]}}`
 		_, err := applyText(c, api.ClusterApply{}, fmt.Sprintf(file, "hr"), api.WithQuestions())
-		if all := api.CautionsOf(err); len(all) != 1 || all[0].Ask != api.AskAlways || !strings.Contains(all[0].Text, "/hr/* for the folder") {
-			t.Errorf("a file with a new grant gives %v, want a question that stops a script", all)
+		if err == nil || len(api.CautionsOf(err)) > 0 || !strings.Contains(err.Error(), "ends in a slash") {
+			t.Errorf("a file with a new grant gives %v, want a refusal", err)
 		}
 
 		_, err = applyText(c, api.ClusterApply{KeepSecrets: true}, fmt.Sprintf(file, "hr"), api.WithQuestions())

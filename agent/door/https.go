@@ -39,11 +39,11 @@ func (r *request) needsHTTPS() bool {
 		return false
 	case r.target == toRoot: // Users need the root before they can use HTTPS.
 		return false
-	case r.set.HTTPSPending && !r.conn.httpsOnly && !bytes.HasPrefix(r.Path, []byte(challengePath)):
+	case r.set.HTTPSPending && !r.conn.httpsOnly && !bytes.HasPrefix(r.wholePath(), []byte(challengePath)):
 		return false
 	}
 	// A challenge is about a host, even if only one of its paths has door.https.
-	return r.set.HTTPS || r.neededByReached() || bytes.HasPrefix(r.Path, []byte(challengePath))
+	return r.set.HTTPS || r.neededByReached() || bytes.HasPrefix(r.wholePath(), []byte(challengePath))
 }
 
 // redirectToHTTPS responds to a request for which needsHTTPS is true.

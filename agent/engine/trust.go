@@ -61,18 +61,18 @@ func (t Trust) verify(presented []*x509.Certificate, cfg *tls.Config) ([][]*x509
 	return leaf.Verify(x509.VerifyOptions{Roots: t.Roots, Intermediates: intermediates, DNSName: cfg.ServerName, CurrentTime: now})
 }
 
-// ParseAuthorities reads the entries of the setting engine.certificate_authorities.
-func ParseAuthorities(all []string) (*x509.CertPool, error) {
-	pool := x509.NewCertPool()
+// ParseAuthorities reads the entries of the setting engine.certificate_authorities. With an error, it still returns the valid ones.
+func ParseAuthorities(all []string) (certs []*x509.Certificate, first error) {
 	for i, text := range all {
 		der, _ := base64.StdEncoding.DecodeString(text) // A part of a certificate fails below.
 		cert, err := x509.ParseCertificate(der)
-		if err != nil {
-			return nil, fmt.Errorf("entry %d is not a certificate in base64: give a file with usher application set --engine-ca", i+1)
+		if err == nil {
+			certs = append(certs, cert)
+		} else if first == nil {
+			first = fmt.Errorf("entry %d is not a certificate in base64: give a file with usher application set --engine-ca", i+1)
 		}
-		pool.AddCert(cert)
 	}
-	return pool, nil
+	return certs, first
 }
 
 // FormatAuthorities returns the value of engine.certificate_authorities for a file with certificates in PEM or DER format.

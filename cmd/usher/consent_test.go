@@ -86,7 +86,7 @@ func TestNewRulesReachTheCommandTheConsoleAndTheFile(t *testing.T) {
 		"a file opens it to anyone":     {withGrant, shows(applied(public), "add --widen", "exit 1")},
 		"the first apps are public":     {nil, shows(typed("application add apps --host apps.internal --engines apps"), "anyone who reaches", asksFirst)},
 		"a command has a slash":         {withGrant, shows(script("grant add --application wiki --path /hr/ --to group:hr --yes"), "/hr/* for", "exit 1")},
-		"a file has a slash":            {withGrant, shows(applied(slashed), "does not cover the pages below it", succeeded)},
+		"a file has a slash":            {withGrant, shows(applied(slashed), "line 1", "/hr/* for", "exit 1")},
 		"a file has a query":            {withGrant, shows(applied(strings.Replace(slashed, "/hr/", `"/a?b=c"`, 1)), "line 1", "exit 1")},
 		"a file needs a root":           {nil, shows(applied(wikiEntry+", settings: {door.https: true}}}"), "new private CA", succeeded)},
 		"a file omits a user":           {withSignIn, shows(applied("users: {}"), "kept: users/ada", "0 differences", "keeps 1 object", succeeded)},

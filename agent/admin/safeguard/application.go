@@ -1,6 +1,8 @@
 package safeguard
 
 import (
+	"crypto/x509"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -154,4 +156,31 @@ func DisplacedCertificates(l locale.Locale, v fsm.View, name string, leaf fsm.Le
 	}
 	return question(l.T("this replaces the automatic certificates of %s, so their users must trust %s; usher cluster certificate remove %s "+
 		"undoes that", strings.Join(hosts, ", "), leaf.Issuer, name))
+}
+
+// unreadableByOldNodes refuses what the state machine stores as text, but nodes of an earlier release cannot read. A certificate that they
+// cannot parse would keep them from starting.
+func (t Trial) unreadableByOldNodes() *Refusal {
+	level := t.Before.FeatureLevel()
+	if level >= max(fsm.LevelNegativeSerials, fsm.LevelWellKnown) {
+		return nil
+	}
+
+	for _, a := range t.After.ApplicationsAndDefault() {
+		trusted, _ := engine.ParseAuthorities(fsm.EngineCertificateAuthorities.In(t.After.For(a))) // The setting has been validated.
+		isNegative := func(c *x509.Certificate) bool { return c.SerialNumber.Sign() < 0 }
+		_, folder := a.Library()
+
+		refusal := &Refusal{Section: "applications", Name: fsm.ApplicationName(a), Next: "upgrade usher on every node first"}
+		switch {
+		case slices.ContainsFunc(trusted, isNegative):
+			refusal.Text = fmt.Sprintf("a certificate with a negative serial number needs feature level %d", fsm.LevelNegativeSerials)
+		case strings.Contains("/"+folder, "/.well-known/"):
+			refusal.Text = fmt.Sprintf("serving the folder .well-known by itself needs feature level %d", fsm.LevelWellKnown)
+		default:
+			continue
+		}
+		return refusal
+	}
+	return nil
 }

@@ -61,7 +61,7 @@ func (t Trial) faultOf(g *fsm.Grant, known func() grant.Applications) (why, next
 			fmt.Sprintf("use the application %s and the document %s", named, document)
 	}
 
-	if folder := place.SlashedFolder(); folder != "" && !t.IsFile { // See copiedSlash.
+	if folder := place.SlashedFolder(); folder != "" {
 		return fmt.Sprintf("the path %s ends in a slash, so it is unclear whether the pages below it are meant", g.Path),
 			fmt.Sprintf("write %s/* for the folder and everything in it, or %[1]s for this one address", folder)
 	}
@@ -73,16 +73,6 @@ func (t Trial) faultOf(g *fsm.Grant, known func() grant.Applications) (why, next
 			"name its application, which is one of: " + excerpt.List(known().Named, 10, ", ")
 	}
 	return "", ""
-}
-
-// copiedSlash asks about a path in a file that ends in a slash. It is not refused, because the file may be another cluster's export.
-func (t Trial) copiedSlash(g *fsm.Grant) []api.Caution {
-	folder := grant.PlaceOf(g).SlashedFolder()
-	if folder == "" || !t.isMoved(g) {
-		return nil
-	}
-	return lockout(t.T("the path %s of grant %s does not cover the pages below it; write %s/* for the folder and everything in it, "+
-		"or %[3]s for this one address", g.Path, g.Name, folder))
 }
 
 // firstGrants asks about each application that the change closes to everyone whom its first grants do not name.

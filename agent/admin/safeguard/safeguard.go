@@ -46,6 +46,7 @@ func (r *Refusal) Error() string { return r.Text }
 func (t Trial) Refusal() *Refusal {
 	for _, rule := range []func() *Refusal{
 		t.uselessGrant, t.usedLibrary, t.endOfReplication, t.usedLocalProvider, t.omittedHTTPS, t.hiddenDefault, t.unfitLibrary,
+		t.unreadableByOldNodes,
 	} {
 		if refusal := rule(); refusal != nil {
 			return refusal
@@ -106,7 +107,7 @@ func (t Trial) cautionsOf(cmd fsm.Command) []api.Caution {
 	case *fsm.PutUser:
 		return Lists(t.Locale, cmd.User.Groups, orZero(t.Before.User(cmd.User.Name)).Groups)
 	case *fsm.PutGrant:
-		return append(Lists(t.Locale, cmd.Grant.To, orZero(t.Before.Grant(cmd.Grant.Name)).To), t.copiedSlash(&cmd.Grant)...)
+		return Lists(t.Locale, cmd.Grant.To, orZero(t.Before.Grant(cmd.Grant.Name)).To)
 	case *fsm.PutLibrary:
 		return t.writableLibrary(cmd)
 	case *fsm.PutOneWriterLibrary:

@@ -1,11 +1,20 @@
 package safeguard
 
 import (
+	"bytes"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/base64"
+	"math/big"
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine/apps"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -103,6 +112,41 @@ func TestOnlyAnotherAuthorsDifferentProjectStopsAScript(t *testing.T) {
 		got := ReplacedApp(locale.Locale{}, "dashboard", earlier, "token:ci", sales, tt.next)
 		if len(got) != 1 || got[0].Ask != tt.want {
 			t.Errorf("%s: the cautions are %v, want one that asks %q", name, got, tt.want)
+		}
+	}
+}
+
+func TestWhatOldNodesCannotReadWaitsForTheirUpgrade(t *testing.T) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	testkit.OK(t, err)
+	template := &x509.Certificate{SerialNumber: big.NewInt(0x71234567)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	testkit.OK(t, err)
+
+	// Go creates no certificate with a negative serial number.
+	negative := bytes.Replace(der, []byte{0x71, 0x23, 0x45, 0x67}, []byte{0xf1, 0x23, 0x45, 0x67}, 1)
+	trust := func(der []byte) fsm.Command {
+		return &fsm.SetSetting{Key: string(fsm.EngineCertificateAuthorities), Value: base64.StdEncoding.EncodeToString(der)}
+	}
+	serve := func(url string) fsm.Command {
+		return &fsm.PutApplication{Application: fsm.Application{Name: "site", Hosts: []string{"site.example"}, EngineURLs: []string{url}}}
+	}
+
+	for _, level := range []uint32{17, 18} {
+		state, node := statetest.New(), statetest.Node(statetest.N1, "alpha", peer.ClassServer)
+		node.FeatureLevel = level
+		state.Must(t, &fsm.InitCluster{UUID: "7e8d4b9c-5a53-4b1f-9a55-1f2b6a0f3c11", Name: "test", Root: []byte("ca"), Node: node})
+
+		for cmd, isNew := range map[fsm.Command]bool{
+			trust(der): false, trust(negative): true, serve("library:site/www"): false, serve("library:site/.well-known"): true,
+		} {
+			after, err := Try(state.FSM.View(), cmd)
+			testkit.OK(t, err)
+
+			refusal := Trial{Before: state.FSM.View(), After: after}.unreadableByOldNodes()
+			if want := isNew && level == 17; (refusal != nil) != want {
+				t.Errorf("at level %d, %.60v gives %v, want a refusal: %t", level, cmd, refusal, want)
+			}
 		}
 	}
 }

@@ -211,7 +211,10 @@ func (s *Set) verify(ctx context.Context, cfg config.Config, conn net.Conn, host
 	}
 	spec := engineSpec{Config: engine.Config{Name: trust.Engine}}
 	spec.FromCluster = !slices.ContainsFunc(cfg.Engines, func(e string) bool { return strings.HasPrefix(e, trust.Engine+"=") })
-	if err := spec.applyApplication(cfg, trust); err != nil {
+	if err := spec.applyNode(cfg); err != nil {
+		return err
+	}
+	if err := spec.applyTrust(trust); err != nil {
 		return err
 	}
 	_, _, err = cmp.Or(spec.applicationRoots, roots).Handshake(ctx, conn, &tls.Config{

@@ -54,8 +54,13 @@ func engineSpecs(cfg config.Config, v fsm.View, self peer.ID) (specs []engineSpe
 		if s.FromCluster || s.Shared {
 			of := v.For(fsm.OwnerOf(v.Applications(), s.Name))
 			trust := Trust{s.Name, fsm.EngineCertificateAuthorities.In(of), fsm.EngineCertificateNames.In(of)}
-			if err := s.applyApplication(cfg, trust); err != nil {
+			if err := s.applyNode(cfg); err != nil {
 				return nil, nil, err
+			}
+
+			// A stored value must not keep the agent from starting, or its other engines from changing.
+			if err := s.applyTrust(trust); err != nil {
+				problems = append(problems, fmt.Sprintf("%s with all of its certificate settings (%v)", s.Name, err))
 			}
 		}
 		// The cluster must not be able to have this machine's credentials sent to another one.
@@ -81,8 +86,8 @@ type Trust struct {
 	Authorities, Names []string
 }
 
-// applyApplication completes an engine that an application defines, from that application's settings and the node's configuration.
-func (s *engineSpec) applyApplication(cfg config.Config, trust Trust) error {
+// applyNode completes an engine that an application defines, from the node's configuration.
+func (s *engineSpec) applyNode(cfg config.Config) error {
 	// An entry without a name is meant for the engines in the configuration, if that has any.
 	var unnamed []string
 	if !cfg.HasEngines() || !s.FromCluster {
@@ -96,16 +101,25 @@ func (s *engineSpec) applyApplication(cfg config.Config, trust Trust) error {
 	if err != nil {
 		return err
 	}
-	ofApplication, err := engine.ParseTLSNames(trust.Names, []string{s.Name})
-	if err != nil {
-		return err
+	s.Process, s.TLSName = processes[s.Name], ofNode[s.Name]
+	return nil
+}
+
+// applyTrust applies an application's settings after applyNode. If it cannot read all of them, the engine trusts only what it could read.
+func (s *engineSpec) applyTrust(trust Trust) error {
+	names, namesErr := engine.ParseTLSNames(trust.Names, []string{s.Name})
+	s.TLSName = cmp.Or(names[s.Name], s.TLSName)
+	if len(trust.Authorities) == 0 {
+		return namesErr
 	}
-	s.Process, s.TLSName = processes[s.Name], cmp.Or(ofApplication[s.Name], ofNode[s.Name])
-	if len(trust.Authorities) > 0 {
-		s.applicationRoots.Given, err = engine.ParseAuthorities(trust.Authorities)
-		s.applicationRoots.Roots = s.applicationRoots.Given
+
+	certs, err := engine.ParseAuthorities(trust.Authorities)
+	given := x509.NewCertPool()
+	for _, cert := range certs {
+		given.AddCert(cert)
 	}
-	return err
+	s.applicationRoots = engine.Trust{Roots: given, Given: given}
+	return cmp.Or(namesErr, err)
 }
 
 // maxCAFile limits how many bytes are read from the --engine-ca file.

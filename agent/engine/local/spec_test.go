@@ -2,6 +2,7 @@ package local
 
 import (
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/pem"
 	"net/http"
 	"net/http/httptest"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
@@ -41,5 +43,22 @@ func TestValidEngineCAFileIsTrustedAndInvalidOneIsRejected(t *testing.T) {
 		if _, err := engineRoots(bad); err == nil || !strings.Contains(err.Error(), "--engine-ca") {
 			t.Errorf("engineRoots(%s) = %v, want an error that names --engine-ca", bad, err)
 		}
+	}
+}
+
+func TestUnreadableCertificateOfAnApplicationLeavesItsOthersTrusted(t *testing.T) {
+	cert, want := testkit.Certificate(t, time.Now().Add(time.Hour), "server")
+	good := base64.StdEncoding.EncodeToString(cert.Certificate[0])
+
+	var spec engineSpec
+	err := spec.applyTrust(Trust{Authorities: []string{"AAAA", good}})
+	if err == nil || !spec.applicationRoots.Roots.Equal(want) {
+		t.Errorf("applyTrust = %v, want an error, and only the readable certificate trusted", err)
+	}
+
+	// Without a pool of its own, the engine would trust the system's CAs.
+	err = spec.applyTrust(Trust{Authorities: []string{"AAAA"}})
+	if err == nil || !spec.applicationRoots.Roots.Equal(x509.NewCertPool()) {
+		t.Errorf("applyTrust = %v, want an error, and nothing trusted", err)
 	}
 }

@@ -1,13 +1,19 @@
 package clustertest
 
 import (
+	"crypto/tls"
+	"encoding/base64"
+	"io"
+	"log"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
+	"github.com/ushercluster/usher/fsm"
 )
 
 func TestUserLeavesAServerOnlyIfItFailsItsProbesAndTheirRequest(t *testing.T) {
@@ -64,6 +70,61 @@ func TestUserLeavesAServerOnlyIfItFailsItsProbesAndTheirRequest(t *testing.T) {
 					c.wantServer("afterward", b, test.server)
 				}
 				time.Sleep(10 * time.Second) // The downloads end.
+			})
+		})
+	}
+}
+
+func TestUserLeavesAServerWhoseHandshakeFailsButNotOneThatIsSlow(t *testing.T) {
+	t.Parallel()
+	for fault, want := range map[string]int{"another certificate": http.StatusOK, "a stall": http.StatusServiceUnavailable} {
+		t.Run(fault, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newSharedCluster(t, 2, 1)
+				trusted, _ := testkit.Certificate(t, time.Now().AddDate(1, 0, 0), "10.7.0.9")
+				other, _ := testkit.Certificate(t, time.Now().AddDate(1, 0, 0), "10.7.0.9")
+
+				var hasFault atomic.Bool
+				config := &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+					if !hasFault.Load() {
+						return &trusted, nil
+					}
+					if fault == "a stall" {
+						<-t.Context().Done()
+					}
+					return &other, nil
+				}}
+
+				ln, err := c.Net.Host("secure", "10.7.0.9").Listen(t.Context(), "tcp", "10.7.0.9:443")
+				testkit.OK(t, err)
+				respond := func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "secure") }
+				server := &http.Server{Handler: http.HandlerFunc(respond), ErrorLog: log.New(io.Discard, "", 0)}
+				server.SetKeepAlivesEnabled(false)
+				go func() { _ = server.Serve(tls.NewListener(ln, config)) }() // until Close
+				defer server.Close()
+
+				c.spec.EngineURLs = append(c.spec.EngineURLs, "https://10.7.0.9")
+				c.spec.Settings = map[string]string{
+					string(fsm.EngineCertificateAuthorities): base64.StdEncoding.EncodeToString(trusted.Certificate[0]),
+				}
+				c.share()
+
+				var users []browser
+				for _, door := range c.Up() {
+					b := c.user(door)
+					for b.Get("/").text != "secure" {
+						b = c.user(door)
+					}
+					users = append(users, b)
+				}
+
+				hasFault.Store(true)
+				time.Sleep(30 * time.Second)
+				for _, b := range users {
+					if got := b.Get("/"); got.status != want {
+						t.Errorf("a user got %v, want status %d", got, want)
+					}
+				}
 			})
 		})
 	}

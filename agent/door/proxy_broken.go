@@ -1,6 +1,7 @@
 package door
 
 import (
+	"errors"
 	"net/http"
 	"time"
 
@@ -16,6 +17,13 @@ import (
 // isUnavailable reports whether a status concerns the whole server. 500 does not, because one page may have a bug.
 func isUnavailable(status int) bool {
 	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+}
+
+// failedToConnect reports whether no connection has opened although the engine was not slow, as when its certificate is rejected. A
+// handshake that times out only shows that the engine is busy.
+func failedToConnect(f *session.Failure) bool {
+	_, isLate := errors.AsType[*upstream.TimeoutError](f.Err)
+	return f.Refusal == session.RefusedBusy && !isLate && !f.Silent
 }
 
 // leaveIfBroken is called when an engine has failed a request. If the session should move, it drops it and returns the refusal that makes

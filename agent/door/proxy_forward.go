@@ -229,7 +229,7 @@ func (d *Door) tryEngine(
 		// If another attempt follows, it must open the session as if it were the first.
 		l.Fail(p.outcome(f), p.req.source(), f.Sent && !f.Stale && !f.Unread)
 
-		if f.Refusal == session.RefusedLost {
+		if f.Refusal == session.RefusedLost || failedToConnect(f) {
 			return cmp.Or(d.leaveIfBroken(c, q, p.req.set, nil, took), f)
 		}
 		return f

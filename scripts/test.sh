@@ -302,7 +302,7 @@ step_install() {
     nftables iproute2 e2fsprogs util-linux mount        # lab
     nginx haproxy caddy                                 # proxies
     unbound keepalived bind9-dnsutils                   # address
-    python3 sqlite3                                     # tests
+    python3 sqlite3 node-serve-static                   # tests
     prometheus python3-aiosmtpd                         # monitoring
     curl nghttp2-client python3-grpcio libnss3-tools    # clients
     firefox-esr r-cran-shiny jupyter-notebook python3-ipykernel

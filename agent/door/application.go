@@ -237,7 +237,51 @@ func (r *request) chooseApplication() {
 	if r.set.applications == nil && r.set.console == nil {
 		return
 	}
-	host := r.usersHost()
+
+	top, host := r.set, r.usersHost()
+	if bytes.Equal(host, r.client.host) || !top.applications.namesExactly(r.client.host) {
+		r.chooseAt(host)
+		return
+	}
+
+	// A proxy that passes only some hosts often forwards a visitor's own X-Forwarded-Host, which must not lead to other applications.
+	told := request{Request: r.Request, set: top}
+	told.chooseAt(host)
+	named := request{Request: r.Request, set: top}
+	named.chooseAt(r.client.host)
+
+	r.leavesHost = told.set != named.set
+	if r.leavesHost {
+		host = r.client.host
+	}
+	r.chooseAt(host)
+}
+
+// namesExactly reports whether an application has a host, or a path of it, without a wildcard. a may be nil.
+func (a *applications) namesExactly(host []byte) bool {
+	if a == nil {
+		return false
+	}
+
+	var buf [maxHost]byte
+	name := lowerHost(&buf, host)
+	return a.hosts[string(name)] != nil || slices.ContainsFunc(a.paths, func(p pathOfHost) bool { return p.host == string(name) })
+}
+
+// refuseOtherHost refuses a request whose X-Forwarded-Host leaves the application that its Host names.
+func (d *Door) refuseOtherHost(r *request) {
+	r.target, r.refused = toEngine, page.ConflictingHosts // The door's own pages are refused too.
+
+	show, hidden := d.damper.See("hosts of "+r.set.Application.Name, d.wall())
+	if show {
+		d.log.Warn().Bytes("host", r.Host).Bytes("forwarded_host", r.client.host).Bytes(fieldLogClient, r.client.addr.Text).
+			Uint64("repeated", hidden).
+			Msg("refused a request whose Host and X-Forwarded-Host select different applications: let your proxy send the user's host in both")
+	}
+}
+
+// chooseAt does the work of chooseApplication for a host.
+func (r *request) chooseAt(host []byte) {
 	if c := r.set.console; c != nil && c.matches(host) {
 		r.set = c.set
 		return
@@ -250,6 +294,7 @@ func (r *request) chooseApplication() {
 	if r.hostPath = r.set.Application.ownHostPath(host); len(all.paths) == 0 || r.hostPath != "" {
 		return
 	}
+	r.sharesItsHost = all.hasPaths(host)
 	if p := all.pathAt(host, r.Path); p != nil {
 		if r.set, r.mount = p.set, p.path[:len(p.path)-1]; r.set.Application.StripPrefix {
 			r.prefix = r.Path[:len(p.path)-1]
@@ -284,12 +329,22 @@ func (r *request) usersHost() []byte {
 // hostHasPaths reports whether any application has a path at the requested host.
 func (r *request) hostHasPaths() bool {
 	all := r.set.applications
-	return all != nil && slices.ContainsFunc(all.paths, func(p pathOfHost) bool { return p.matchesHost(r.usersHost()) })
+	return all != nil && all.hasPaths(r.usersHost())
+}
+
+func (a *applications) hasPaths(host []byte) bool {
+	var buf [maxHost]byte
+	name := lowerHost(&buf, host)
+	return slices.ContainsFunc(a.paths, func(p pathOfHost) bool { return p.matchesName(name) })
 }
 
 func (p *pathOfHost) matchesHost(host []byte) bool {
 	var buf [maxHost]byte
-	name := lowerHost(&buf, host)
+	return p.matchesName(lowerHost(&buf, host))
+}
+
+// matchesName is matchesHost for a result of lowerHost.
+func (p *pathOfHost) matchesName(name []byte) bool {
 	if p.host == fsm.AnyHost {
 		return !p.set.Application.isNamed(name)
 	}
@@ -311,13 +366,30 @@ func (a *applications) pathAt(host, path []byte) *pathOfHost {
 	return nil
 }
 
+// pathInAnyCase is pathAt for a server that ignores case.
+func (a *applications) pathInAnyCase(host, path []byte) *pathOfHost {
+	for i := range a.paths {
+		p, n := &a.paths[i], len(a.paths[i].path)-1
+		endsThere := len(path) == n || len(path) > n && path[n] == '/'
+		if endsThere && bytes.EqualFold(path[:n], []byte(p.path[:n])) && p.matchesHost(host) {
+			return p
+		}
+	}
+	return nil
+}
+
 // find returns the settings of the application at a URL without a scheme, such as bi.example/wiki/.
 func (a *applications) find(address string) *Settings {
 	host, path, _ := strings.Cut(address, "/")
-	if p := a.pathAt([]byte(host), []byte("/"+path)); p != nil {
+	return a.ownerOf([]byte(host), []byte("/"+path))
+}
+
+// ownerOf returns the settings of the application at a host and a path.
+func (a *applications) ownerOf(host, path []byte) *Settings {
+	if p := a.pathAt(host, path); p != nil {
 		return p.set
 	}
-	return a.at([]byte(host))
+	return a.at(host)
 }
 
 // OfEngine returns the settings of the application that an engine belongs to.

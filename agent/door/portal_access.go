@@ -127,5 +127,8 @@ func (r *request) mayOpen(grants *grant.Holder, prefix string, d *portal.Documen
 	if prefix != "" {
 		r.access.Path = append([]byte(prefix), d.GrantPath...)
 	}
+
+	meanings, _ := r.meaningsOf(r.access.Path, isPlain(r.access.Path)) // An unambiguous path has few.
+	r.access.Aliases = meanings[1:]
 	return grants.Judge(&r.access).By != ""
 }

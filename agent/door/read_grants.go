@@ -198,7 +198,11 @@ func (r *request) readAccess() bool {
 			r.access.Path = index.Path
 		}
 	}
-	return true
+
+	// A loose reading is only accepted where no grant is for a part of the application.
+	meanings, isComplete := r.meaningsOf(r.access.Path, plain)
+	r.access.Aliases = meanings[1:]
+	return isComplete || r.loose
 }
 
 // readAccessAgain is readAccess for a request that has already been read.

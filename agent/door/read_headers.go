@@ -201,10 +201,12 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 		return dropField
 	}
 	// Drop a header that the application's settings replace or remove. Also drop one that could make an engine serve another path than the
-	// door has checked: one without a grant, one outside of the engine's prefix, or the calls that save and restore sessions.
+	// door has checked: one without a grant, one of another application, one outside of the engine's prefix, or the calls that save and
+	// restore sessions.
 	isChanged := len(r.set.Application.Request) > 0 && changes(r.set.Application.Request, name)
 	checksPath := r.set.Grants != nil || r.set.Session.SaveEvery > 0 || r.set.EnginePrefix != ""
-	if isChanged || checksPath && renamesPath(name) {
+	evadesCheck := renamesPath(name) && (checksPath || r.hasProtectedNeighbor(nil))
+	if isChanged || evadesCheck {
 		return dropField
 	}
 	return passField

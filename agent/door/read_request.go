@@ -45,6 +45,8 @@ type request struct {
 	plainPath     bool        // the path satisfies isPlain
 	prefix        []byte      // the prefix stripped from Path; see ApplicationSettings.StripPrefix
 	mount         string      // the application's path prefix, whether or not it is stripped
+	sharesItsHost bool        // the host is divided among applications by paths
+	leavesHost    bool        // X-Forwarded-Host selects another application than the one that Host names
 	hostPath      string      // the path of the document that has the requested host to itself
 	publicPath    []byte      // Path before hostPath was added
 	page          portal.Page // with toPortal
@@ -79,7 +81,8 @@ type request struct {
 
 	claim agentClaim // set for requests from other agents
 
-	scratch []byte // buffer for decoded or converted values
+	scratch  []byte   // buffer for decoded or converted values
+	meanings [][]byte // buffer for meaningsOf
 }
 
 var requests = sync.Pool{New: func() any { return &request{scratch: make([]byte, 0, 512)} }}
@@ -99,8 +102,10 @@ func (r *request) free() {
 		return
 	}
 	clear(r.cookies)
+	clear(r.meanings)
 	*r = request{
 		scratch: r.scratch[:0], actions: r.actions[:0], cookies: r.cookies[:0], access: grant.Request{Documents: r.access.Documents[:0]},
+		meanings: r.meanings[:0],
 	}
 	requests.Put(r)
 }
@@ -132,6 +137,8 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 	r.readURL()
 	path := r.Path
 	switch r.target = d.targetOf(r); {
+	case r.leavesHost:
+		d.refuseOtherHost(r)
 	case r.needsHTTPS(): // This precedes the check of the network, which a CA need not pass.
 		r.target, r.Path = toHTTPS, path // targetOf may have stripped a prefix
 		if !r.reaches(r.set) {
@@ -151,7 +158,7 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 		r.refused = page.NotReady
 	case r.target == toPortal:
 		r.refused = d.identifyUser(r)
-	case r.mayLeaveEnginePrefix():
+	case r.mayLeaveEnginePrefix(), r.mayReachNeighbor(path, d.cfg.Rules):
 		r.refused = page.AmbiguousURL
 	case r.set.PassPreflights && r.set.private() && r.isPreflight():
 		r.preflight, r.needsSlowPath = true, true

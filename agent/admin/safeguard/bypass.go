@@ -40,13 +40,40 @@ func Bypasses(v fsm.View) (out []Bypass) {
 				}
 
 				compared[strict] = true
-				if grant.AdmitsMore(v, open, strict) || hasShiftedPaths(v, open, strict) {
+				admitsMore := grant.AdmitsMore(v, open, strict) || hasShiftedPaths(v, open, strict)
+				if admitsMore && !areKeptApart(v, open, strict) {
 					out = append(out, Bypass{strict.Name, open.Name, url})
 				}
 			}
 		}
 	}
 	return out
+}
+
+// areKeptApart reports whether two applications have separate prefixes of the same hosts, which their server sees too. The door then
+// refuses every spelling of a path that leads from open to strict.
+func areKeptApart(v fsm.View, open, strict *fsm.Application) bool {
+	changesPaths := func(a *fsm.Application) bool {
+		library, _ := a.Library() // Its folder is at the prefix, even if that is not stripped.
+		isStripped := fsm.DoorStripPrefix.In(v.For(a)) && !slices.Equal(fsm.PrefixesOf(a.Hosts), []string{""})
+		return library != "" || isStripped || len(a.DocumentHosts()) > 0
+	}
+	if changesPaths(open) || changesPaths(strict) || folderOf(v, open) != folderOf(v, strict) {
+		return false
+	}
+
+	for _, address := range open.Hosts {
+		host, _, _ := strings.Cut(address, "/")
+		for _, prefix := range fsm.PrefixesOf(strict.Hosts) {
+			// A prefix within strict's takes a part of what that protects. Some servers ignore case.
+			reserved := host + prefix + "/"
+			isWithin := strings.HasPrefix(strings.ToLower(address+"/"), strings.ToLower(reserved))
+			if isWithin || !slices.Contains(strict.Hosts, reserved) {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // hasShiftedPaths reports whether two applications have grants for paths that are relative to different folders. Equal patterns then

@@ -12,6 +12,7 @@ import (
 type Request struct {
 	Documents [][]byte // all documents that the request names
 	Path      []byte   // decoded
+	Aliases   [][]byte // what else a server may take Path for; they can only deny the request
 }
 
 // Answer is the decision on a Request.
@@ -30,6 +31,9 @@ func (h *Holder) Judge(q *Request) Answer {
 			return Answer{Document: document}
 		}
 	}
+	if h.set.paths && h.lacksAlias(q) {
+		return Answer{Path: true}
+	}
 	if asked := withoutSlash(q.Path); h.namesPath(asked) {
 		// If any grant covers the path, the user needs a grant for that path. If they have one, Answer.By names it, unless a
 		// document's grant was found above.
@@ -41,6 +45,24 @@ func (h *Holder) Judge(q *Request) Answer {
 		by = h.any
 	}
 	return Answer{By: by}
+}
+
+// lacksAlias reports whether a grant reserves an alias of the path, and the user has none for it. A grant that covers the path too
+// does not tell them apart: if / is public, a grant for /* must not close it because of /index.html.
+func (h *Holder) lacksAlias(q *Request) bool {
+	for _, alias := range q.Aliases {
+		alias = withoutSlash(alias)
+		if !h.namesPath(alias) || h.path(alias) != "" {
+			continue
+		}
+
+		for i := range h.set.all {
+			if g := &h.set.all[i]; g.matchesPath(alias, true) && !g.matchesPath(withoutSlash(q.Path), true) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func (h *Holder) document(name []byte) string {

@@ -11,6 +11,7 @@ func germanProblems() map[string]string {
 		"The request is not valid HTTP/1.1.":                                                       "Die Anfrage ist kein gültiges HTTP/1.1.",
 		"The request has more than 200 headers or more than 60 KiB of headers.":                    "Die Anfrage hat mehr als 200 Header oder mehr als 60 KiB an Headern.",
 		"This host requires a separate HTTP/1.1 connection (door.http2).":                          "Dieser Host erfordert eine eigene HTTP/1.1-Verbindung (door.http2).",
+		"This request names two different sites.":                                                  "Diese Anfrage nennt zwei verschiedene Websites.",
 		"This page does not exist.":                                                                "Diese Seite gibt es nicht.",
 		"The WebSocket handshake is invalid.":                                                      "Der WebSocket-Handshake ist ungültig.",
 		"Only WebSocket version 13 is supported.":                                                  "Nur die WebSocket-Version 13 wird unterstützt.",

@@ -82,6 +82,10 @@ var (
 		Title: "A page of another site opened this WebSocket. Its host is not in door.websocket_origins.",
 	}
 
+	ConflictingHosts = &Problem{
+		Status: http.StatusBadRequest, Code: "two_hosts", Title: "This request names two different sites.",
+		Reason: "Host and X-Forwarded-Host select different applications.",
+	}
 	AmbiguousURL = &Problem{
 		Status: http.StatusBadRequest, Code: "two_ways", Heading: "Ambiguous URL",
 		Title: "This URL or a document name in it is ambiguous. Remove any double or encoded slashes, dot segments, semicolons and " +

@@ -474,7 +474,7 @@ func testDownloadsAreServedAsSandboxedAttachments(t *testing.T) {
 		header: map[string]string{"Range": "bytes=4-"}})
 	h := got.header
 	if got.status != http.StatusPartialContent || string(got.body) != "1,2" || h.Get("Content-Type") != "application/octet-stream" ||
-		h.Get("Content-Disposition") != "attachment" || h.Get("X-Content-Type-Options") != "nosniff" ||
+		!strings.HasPrefix(h.Get("Content-Disposition"), "attachment; filename=") || h.Get("X-Content-Type-Options") != "nosniff" ||
 		!strings.Contains(h.Get("Content-Security-Policy"), "sandbox") {
 		t.Errorf("a range request = %d %q %v, want 206 \"1,2\" as a sandboxed attachment with nosniff", got.status, got.body, h)
 	}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -165,12 +166,18 @@ func siteSafeguards() map[string]safeguardCase {
 	other := func(host string) string {
 		return fmt.Sprintf(`PUT /v1/applications/a {"hosts": [%q], "engines": ["a"]}`, host)
 	}
+	at := func(name, hosts, more string) string {
+		return fmt.Sprintf(`PUT /v1/applications/%s?accept=engine_unreachable {"hosts": [%s], "engine_urls": [%q], "settings": {%s%s}}`,
+			name, hosts, loopbackServer, byProxy, more)
+	}
+	const strips = `, "door.strip_prefix": "true"`
 	const freeEngine = `PUT /v1/applications/wiki {"hosts": ["wiki.internal"], "engines": ["other"]}`
 
 	library := []string{"PUT /v1/libraries/site {}"}
 	served := append(slices.Clip(library), docs("library:site"))
 	reserved := append(slices.Clip(library), files("pay", "pay.internal", "library:site/pay", ""), givenReserved[1])
 	confined := []string{below("pay", "/pay/"), givenReserved[1]}
+	desk := []string{at("pay", `"bi.internal/pay/"`, ""), givenReserved[1]}
 	authors := []string{
 		`PUT /v1/libraries/site {"mode": "folder"}`, `PUT /v1/settings/sign_in.roles {"value": "group:web=author,group:ops=operator"}`,
 		`POST /v1/tokens {"name": "ci", "role": "author", "documents": ["site/www/*"]}`,
@@ -198,6 +205,13 @@ func siteSafeguards() map[string]safeguardCase {
 		"it is removed":             {served, "DELETE /v1/libraries/site", conflicts, "application docs serves its files"},
 		"it has a protected folder": {reserved, docs("library:site"), needsWiden, "to users whom application pay refuses"},
 		"that folder is beside it":  {reserved, docs("library:site/www"), asksAlways, "every file in site/www/"},
+
+		"a host has separate prefixes":  {desk, at("docs", `"bi.internal/docs/"`, ""), passesSilently, ""},
+		"the other has the host's root": {desk, at("docs", `"bi.internal"`, ""), passesSilently, ""},
+		"the other strips its prefix":   {desk, at("docs", `"bi.internal/docs/"`, strips), needsWiden, "whom application pay refuses"},
+		"the other has a second host":   {desk, at("docs", `"bi.internal", "b2.internal"`, ""), needsWiden, "whom application pay refuses"},
+		"the prefixes differ in case":   {desk, at("docs", `"bi.internal/Pay/"`, ""), needsWiden, "whom application pay refuses"},
+		"a prefix opens part of a host": {givenReserved, at("docs", `"pay.internal/docs/"`, ""), needsWiden, ""},
 
 		"a server has separate prefixes": {confined, below("docs", "/docs"), passesSilently, ""},
 		"one prefix is within another":   {confined, below("docs", "/Pay/2026"), needsWiden, "to users whom application pay refuses"},
@@ -345,5 +359,39 @@ func TestPageForMissingFilesGoesToThoseWhoMayReadIt(t *testing.T) {
 		want("with a grant for another folder", false)
 		open("page", "/docs/404.html")
 		want("with a grant for the page", true)
+	})
+}
+
+func TestConsoleShowsFilesUnderTheirChosenNames(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTeamCluster(t, "ada")
+		n := c.Node(1)
+		c.succeeds(n.API().PutLibrary(t.Context(), "site", api.LibrarySpec{}))
+		time.Sleep(5 * time.Second)
+		c.succeeds(n.putFile(t.Context(), "site", "aux/Minutes 10:30.txt", "text"))
+
+		stored := library.PathOf("site", "aux/Minutes 10:30.txt")
+		for page, want := range map[string]string{
+			"libraries/site": ">aux/<",
+			"libraries/site?folder=" + url.QueryEscape(path.Dir(stored)): ">Minutes 10:30.txt<",
+			"libraries/site?search=10:30":                                ">aux/Minutes 10:30.txt<",
+			"libraries/site/files/" + url.PathEscape(stored):             ">Minutes 10:30.txt<",
+			"libraries/site/files/" + url.PathEscape(stored) + "/delete": "Delete aux/Minutes 10:30.txt?",
+		} {
+			if got := c.consolePage(page, nil); !strings.Contains(got, want) {
+				t.Errorf("%s lacks %s: %s", page, want, got)
+			}
+		}
+	})
+}
+
+func TestLibraryCanHaveTheWellKnownPrefix(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newLibrarySite(t, "wiki.example/.well-known/")
+		if got := c.user(c.Node(3)).Get("/.well-known/a%20b.txt"); got.text != "text of www/a b.txt" {
+			t.Errorf("a file gives %v", got)
+		}
 	})
 }

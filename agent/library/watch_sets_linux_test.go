@@ -2,11 +2,13 @@ package library
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/fsm"
 )
 
 func TestReplacementByAProgramIsPublishedAsOneChange(t *testing.T) {
@@ -45,6 +47,30 @@ func TestHeldBackReplacementIsSetAsideIfAnotherNodeReplacesTheSet(t *testing.T) 
 			t.Errorf("the other node has %q in d/a.csv and %s is set aside, want that file only set aside", b.file("d/a.csv"), got)
 		}
 	})
+}
+
+func TestHeldBackDeletionsSayWhetherTheFilesAreStillServed(t *testing.T) {
+	var files []string
+	for i := range manyGone {
+		files = append(files, fmt.Sprintf("d/%d.csv", i), "old")
+	}
+
+	for served, want := range map[string]bool{"documents": true, "documents/d": true, "documents/e": false, "other": false} {
+		withSharedFolders(t, files, func(t *testing.T, a, _ *machine) {
+			a.c.mustApply(&fsm.PutApplication{Application: fsm.Application{
+				Name: "site", Hosts: []string{"site.example"}, EngineURLs: []string{"library:" + served},
+			}})
+			for i := range manyGone {
+				a.unlink(files[2*i])
+			}
+
+			sleepAndSettle(time.Minute)
+			a.wantReport("files are gone")
+			if got := a.reported(); strings.Contains(got, "still served") != want {
+				t.Errorf("while %s is served, the report is %s", served, got)
+			}
+		})
+	}
 }
 
 func TestOnlyAJournalThatChangesDuringARunFailsIt(t *testing.T) {

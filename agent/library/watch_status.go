@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Deletions need an operator's confirmation if there are at least manyGone of them and they outnumber the remaining files.
@@ -20,11 +21,16 @@ const (
 type GoneError struct {
 	Gone, Files int
 	Others      int // new and changed files that wait with the deletions
+
+	AreServed bool // an application still sends some of the files to its users
 }
 
 func (e *GoneError) Error() string {
 	text := fmt.Sprintf("%d of %d files are gone from the folder: run usher library confirm to delete them from the library too, or "+
 		"add --put-back to restore them", e.Gone, e.Files)
+	if e.AreServed {
+		text += "; until then, the files are still served to users"
+	}
 	if e.Others > 0 {
 		text += fmt.Sprintf("; %d other changes wait too; a task with --writes needs no confirmation", e.Others)
 	}
@@ -119,6 +125,7 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 	if len(c.lost) > len(c.confirmed) && n >= manyGone && (n > rest || isPinned) {
 		c.replacing = guardReplacement(seen, c.lost)
 		c.gone = &GoneError{Gone: n, Files: n + max(rest-len(c.replacing), 0), Others: len(c.replacing)}
+		c.gone.AreServed = areServed(r.libs.cfg.Node.View(), r.name, c.lost)
 		due = slices.DeleteFunc(due, func(group []*pendingChange) bool {
 			return slices.ContainsFunc(group, func(s *pendingChange) bool { return s.guarded })
 		})
@@ -127,6 +134,15 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 		r.notify()
 	}
 	return due
+}
+
+// areServed reports whether an application serves a folder with any of a library's paths.
+func areServed(v fsm.View, library string, paths []string) bool {
+	return slices.ContainsFunc(v.Applications(), func(a *fsm.Application) bool {
+		name, dir := a.Library()
+		isInside := func(path string) bool { return strings.HasPrefix(folder.Original(path), folder.Original(dir)) }
+		return name == library && slices.ContainsFunc(paths, isInside)
+	})
 }
 
 // noteUnpublished records the rejected files and counts the overdue ones. since holds the time at which each path in skipped was first

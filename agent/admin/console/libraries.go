@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -273,10 +274,10 @@ func libraryPage(v *request) (*pageModel, error) {
 		Title: l.Name, Lead: v.Count(l.Files, "1 file", "%s files") + ", " + v.Size(l.Bytes), Up: &link{v.T("Libraries"), at("libraries")},
 	}
 	if folder != "" {
-		above, name, nested := cutLast(folder)
-		s.Title, s.Lead, s.Up = name, v.T("In the library %s.", l.Name), &link{l.Name, at("libraries", l.Name)}
+		above, _, nested := cutLast(folder)
+		s.Title, s.Lead, s.Up = chosenBelow(above, folder), v.T("In the library %s.", l.Name), &link{l.Name, at("libraries", l.Name)}
 		if nested {
-			s.Up = &link{above, folderAddress(l.Name, above)}
+			s.Up = &link{chosenBelow("", above), folderAddress(l.Name, above)}
 		}
 	}
 	show := button{Name: v.T("Show deleted files"), Href: v.With("deleted", "yes"), Page: true}
@@ -298,6 +299,15 @@ func folderAddress(library, folder string) string {
 	return at("libraries", library) + "?" + url.Values{"folder": {folder}}.Encode()
 }
 
+// chosenBelow returns the part of a library's path below one of its folders, or below "", with the names that its writer has chosen.
+func chosenBelow(dir, path string) string {
+	names := strings.Split(folder.Original(path), "/")
+	if dir != "" {
+		names = names[min(strings.Count(dir, "/")+1, len(names)):]
+	}
+	return strings.ToValidUTF8(strings.Join(names, "/"), "\uFFFD")
+}
+
 // cutLast splits a path into its parent and its last element. nested is false if the path has no parent.
 func cutLast(path string) (above, name string, nested bool) {
 	if i := strings.LastIndexByte(path, '/'); i >= 0 {
@@ -308,7 +318,7 @@ func cutLast(path string) (above, name string, nested bool) {
 
 func (v *request) entry(l api.Library, folder string, e api.Entry) row {
 	r := row{
-		Key: e.Path, Name: strings.TrimPrefix(strings.TrimPrefix(e.Path, folder), "/"),
+		Key: e.Path, Name: chosenBelow(folder, e.Path),
 		Cells: []cell{{Text: v.Size(e.Size)}, {Text: v.When(e.At)}, {Text: v.Who(e.By)}},
 	}
 	switch {
@@ -355,8 +365,9 @@ func filePage(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	folder, name, _ := cutLast(path)
-	s := &pageModel{Title: name, Up: &link{strings.TrimSuffix(library+"/"+folder, "/"), at("libraries", library)}}
+	folder, _, _ := cutLast(path)
+	up := &link{strings.TrimSuffix(library+"/"+chosenBelow("", folder), "/"), at("libraries", library)}
+	s := &pageModel{Title: chosenBelow(folder, path), Up: up}
 	if folder != "" {
 		s.Up.Href = folderAddress(library, folder)
 	}
@@ -410,7 +421,7 @@ func filePage(v *request) (*pageModel, error) {
 func restoreFileDialog(v *request) (*dialog, error) {
 	library, path, revision := v.r.PathValue("library"), v.r.PathValue("file"), v.r.PathValue("revision")
 	return &dialog{
-		Title:   v.T("Restore this version of %s?", path),
+		Title:   v.T("Restore this version of %s?", chosenBelow("", path)),
 		Text:    []string{v.T("It becomes the current version on all nodes. You can still restore the version that it replaces.")},
 		Command: command("usher", "file", "restore", library+"/"+path+"@"+revision), Do: v.T("Restore"),
 		Back: at("libraries", library, "files", path),
@@ -425,7 +436,7 @@ func restoreFile(v *request, _ url.Values) (*pageModel, error) {
 func deleteFileDialog(v *request) (*dialog, error) {
 	library, path := v.r.PathValue("library"), v.r.PathValue("file")
 	return &dialog{
-		Title:   v.T("Delete %s?", path),
+		Title:   v.T("Delete %s?", chosenBelow("", path)),
 		Text:    []string{v.T("The file is deleted on all nodes. Previous versions can be restored for a limited time.")},
 		Command: command("usher", "file", "remove", library+"/"+path), Do: v.T("Delete"), Danger: true,
 		Back: at("libraries", library, "files", path),

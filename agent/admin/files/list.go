@@ -196,7 +196,7 @@ func browseLibrary(c *rest.Call) (api.List[api.Entry], error) {
 	}
 	var all []*api.Entry
 	for f := range v.FilesBelow(row.ID(), dir, "") {
-		if !q.Matches(f.Path[len(dir):]) { // Filter first, to avoid decoding the file's versions.
+		if !q.Matches(nameBelow(f.Path, len(dir))) { // Filter first, to avoid decoding the file's versions.
 			continue
 		}
 		version, there := f.Present()
@@ -231,15 +231,24 @@ func browseLibrary(c *rest.Call) (api.List[api.Entry], error) {
 
 func samePath(a, b string) bool { return a == b || fsm.FoldPath(a) == fsm.FoldPath(b) }
 
-func entryFinder(folder int) rest.Finder[*api.Entry] {
+// nameBelow returns what follows the first n bytes of a library's path, which are a folder, with the names that its writer has chosen.
+func nameBelow(path string, n int) string {
+	original := folder.Original(path)
+	for range strings.Count(path[:n], "/") {
+		_, original, _ = strings.Cut(original, "/")
+	}
+	return original
+}
+
+func entryFinder(dir int) rest.Finder[*api.Entry] {
 	name := func(e *api.Entry) string { // folders first
 		if e.Folder {
-			return "0" + fsm.FoldPath(e.Path)
+			return "0" + fsm.FoldPath(folder.Original(e.Path))
 		}
-		return "1" + fsm.FoldPath(e.Path)
+		return "1" + fsm.FoldPath(folder.Original(e.Path))
 	}
 	return rest.Finder[*api.Entry]{
-		Key: func(e *api.Entry) string { return fsm.FoldPath(e.Path) }, Text: func(e *api.Entry) string { return e.Path[folder:] },
+		Key: func(e *api.Entry) string { return fsm.FoldPath(e.Path) }, Text: func(e *api.Entry) string { return nameBelow(e.Path, dir) },
 		States: func(*api.Entry, func(string)) {},
 		Columns: map[string]func(*api.Entry) string{
 			"name": name, "size": func(e *api.Entry) string { return rest.NumberKey(e.Size) }, "published": func(e *api.Entry) string {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"mime"
 	"net/http"
 	"slices"
 	"strconv"
@@ -45,7 +46,8 @@ func (h *handlers) serveFile(c *rest.Call) {
 	defer file.Close()
 	c.SetHeaders("application/octet-stream")
 	header := c.Writer.Header()
-	header.Set("Content-Disposition", "attachment")
+	name := folder.Original(f.Path) // The address may have the escaped name.
+	header.Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name[strings.LastIndex(name, "/")+1:]}))
 	header.Set("Content-Security-Policy", "sandbox; default-src 'none'")
 	header.Set("X-Content-Type-Options", "nosniff")
 	header.Set("ETag", `"`+strconv.FormatUint(version.Revision, 10)+`"`)

@@ -9,6 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/excerpt"
 	"github.com/ushercluster/usher/agent/base/glob"
+	libraries "github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -75,8 +76,9 @@ func (t Trial) emptyFolder(library, folder string) []api.Caution {
 		return nil
 	}
 
-	for f := range t.Before.FilesBelow(l.ID(), folder, "") {
-		if _, isPresent := f.Present(); isPresent && strings.HasPrefix(f.Path, folder) {
+	stored := libraries.PathOf(library, folder)
+	for f := range t.Before.FilesBelow(l.ID(), stored, "") {
+		if _, isPresent := f.Present(); isPresent && strings.HasPrefix(f.Path, stored) {
 			return nil
 		}
 	}

@@ -239,22 +239,14 @@ func (r *request) chooseApplication() {
 	}
 
 	top, host := r.set, r.usersHost()
-	if bytes.Equal(host, r.client.host) || !top.applications.namesExactly(r.client.host) {
-		r.chooseAt(host)
-		return
-	}
+	r.chooseAt(host)
 
 	// A proxy that passes only some hosts often forwards a visitor's own X-Forwarded-Host, which must not lead to other applications.
-	told := request{Request: r.Request, set: top}
-	told.chooseAt(host)
-	named := request{Request: r.Request, set: top}
-	named.chooseAt(r.client.host)
-
-	r.leavesHost = told.set != named.set
-	if r.leavesHost {
-		host = r.client.host
+	if !bytes.Equal(host, r.client.host) && top.applications.namesExactly(r.client.host) {
+		byHost := request{Request: r.Request, set: top}
+		byHost.chooseAt(r.client.host)
+		r.leavesHost = byHost.set != r.set
 	}
-	r.chooseAt(host)
 }
 
 // namesExactly reports whether an application has a host, or a path of it, without a wildcard. a may be nil.
@@ -271,8 +263,9 @@ func (a *applications) namesExactly(host []byte) bool {
 // refuseOtherHost refuses a request whose X-Forwarded-Host leaves the application that its Host names.
 func (d *Door) refuseOtherHost(r *request) {
 	r.target, r.refused = toEngine, page.ConflictingHosts // The door's own pages are refused too.
+	r.set = d.settings()                                  // The page must not show the other application's branding.
 
-	show, hidden := d.damper.See("hosts of "+r.set.Application.Name, d.wall())
+	show, hidden := d.damper.See("hosts from "+string(r.client.peer.Text), d.wall())
 	if show {
 		d.log.Warn().Bytes("host", r.Host).Bytes("forwarded_host", r.client.host).Bytes(fieldLogClient, r.client.addr.Text).
 			Uint64("repeated", hidden).

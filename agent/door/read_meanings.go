@@ -25,7 +25,7 @@ const (
 // most do. isComplete is false if there are too many meanings to list. The result is valid until the next call.
 func (r *request) meaningsOf(path []byte, plain bool) (all [][]byte, isComplete bool) {
 	r.meanings = append(r.meanings[:0], path)
-	isComplete = plain || r.addRewritings()
+	isComplete = plain || r.addOnlyDecoding() || r.addRewritings()
 
 	// These come last, because two index files are not each other's meanings.
 	for _, meaning := range r.meanings {
@@ -34,14 +34,33 @@ func (r *request) meaningsOf(path []byte, plain bool) (all [][]byte, isComplete 
 	return r.meanings, isComplete
 }
 
-// addRewritings adds what any sequence of rewritings makes of r.meanings. It allocates nothing for a path that only needs decoding.
+// addOnlyDecoding is a shortcut for names with spaces, accents or punctuation. It returns false if more than one decoding may apply.
+func (r *request) addOnlyDecoding() bool {
+	path := r.meanings[0]
+	p := r.decodedExcept(path, "")
+	has := func(text string) bool { return bytes.Contains(p, []byte(text)) }
+
+	hasSpecial := bytes.ContainsAny(p, "%\\;?#$\x00") || len(withASCIILetters(p)) != len(p)
+	hasOddSlash := has("//") || bytes.Count(p, []byte("/")) != bytes.Count(path, []byte("/"))
+	hasOddEnd := has("./") || has(" /") || len(bytes.TrimRight(p, ". ")) != len(p)
+	if hasSpecial || hasOddSlash || hasOddEnd {
+		return false
+	}
+
+	if len(p) != len(path) {
+		r.meanings = append(r.meanings, p)
+	}
+	return true
+}
+
+// addRewritings adds what any sequence of rewritings makes of r.meanings.
 func (r *request) addRewritings() (isComplete bool) {
 	room := meaningsRoom + 3*len(r.meanings[0])
 	for i := 0; i < len(r.meanings); i++ {
 		p := r.meanings[i]
 		for _, next := range [...][]byte{
 			r.decodedExcept(p, ""), r.decodedExcept(p, `/\`), withSlashes(p), withSingleSlashes(p), withoutAuthority(p), withoutTail(p),
-			withNames(p, withoutParameters), withNames(p, asOnWindows), withoutDotSegments(p), withASCIILetters(p),
+			r.withNames(p, withoutParameters), r.withNames(p, asOnWindows), withoutDotSegments(p), withASCIILetters(p),
 		} {
 			if slices.ContainsFunc(r.meanings, func(known []byte) bool { return bytes.Equal(known, next) }) {
 				continue
@@ -74,7 +93,7 @@ func (r *request) addIndexMeanings(p []byte) {
 	}
 }
 
-// Each of the following rewritings takes and returns a path that begins with a slash. If it does not apply, it returns that path.
+// Each of the following rewritings takes and returns a path that begins with a slash. None changes its argument.
 
 // decodedExcept decodes the valid escapes, except for those of some characters. Many servers resolve %2e%2e before they decode %2F.
 func (r *request) decodedExcept(p []byte, kept string) []byte {
@@ -128,23 +147,13 @@ func withoutTail(p []byte) []byte {
 	return p
 }
 
-// withNames applies shorten, which returns a beginning of its argument, to each segment.
-func withNames(p []byte, shorten func(name []byte) []byte) []byte {
-	isChanged := false
-	for rest, more := p, true; more && !isChanged; {
-		var name []byte
-		name, rest, more = cutSegment(rest)
-		isChanged = len(shorten(name)) < len(name)
+// withNames applies rename to each segment.
+func (r *request) withNames(p []byte, rename func(name []byte) []byte) []byte {
+	begin := len(r.scratch)
+	for name := range bytes.SplitSeq(p[1:], []byte("/")) {
+		r.scratch = append(append(r.scratch, '/'), rename(name)...)
 	}
-	if !isChanged {
-		return p
-	}
-
-	names := bytes.Split(p, []byte("/"))
-	for i, name := range names {
-		names[i] = shorten(name)
-	}
-	return bytes.Join(names, []byte("/"))
+	return r.scratchSince(begin)
 }
 
 // withoutParameters removes what follows a semicolon, as Java's servers do.
@@ -246,5 +255,6 @@ func (r *request) isProtectedNeighbor(s *Settings, rules balancer.Rules) bool {
 
 	limitsUsers := s.private() || len(s.AllowNetworks) > 0 || !r.reaches(s)
 	limitsRequests := s.Application.closed != nil || s.Guard != nil && s.Guard.method != nil
-	return limitsUsers || limitsRequests || rules != nil && rules.GuardAccess(s.Application.Name)
+	hasRules := rules != nil && rules.GuardAccess(s.Application.Name)
+	return limitsUsers || limitsRequests || hasRules
 }

@@ -149,16 +149,18 @@ func TestMeaningsOfOrdinaryPathsNeedNoAllocation(t *testing.T) {
 	}
 }
 
-func FuzzMeaningsArePaths(f *testing.F) {
+func FuzzShortcutsMissNoMeaning(f *testing.F) {
 	for _, s := range spellings() {
-		f.Add(s.target)
+		f.Add(s.target[1:])
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		meanings, _ := new(request).meaningsOf([]byte("/"+text), false)
-		for _, meaning := range meanings {
-			if !bytes.HasPrefix(meaning, []byte("/")) {
-				t.Errorf("/%s has the meaning %q", text, meaning)
-			}
+		path := []byte("/" + text)
+		full, short := request{meanings: [][]byte{path}}, request{meanings: [][]byte{path}}
+		full.addRewritings()
+
+		hasShortcut := isPlain(path) || short.addOnlyDecoding()
+		if hasShortcut && !slices.EqualFunc(full.meanings, short.meanings, bytes.Equal) {
+			t.Errorf("%q has the meanings %q, but the shortcut finds %q", path, full.meanings, short.meanings)
 		}
 	})
 }

@@ -274,9 +274,9 @@ func libraryPage(v *request) (*pageModel, error) {
 		Title: l.Name, Lead: v.Count(l.Files, "1 file", "%s files") + ", " + v.Size(l.Bytes), Up: &link{v.T("Libraries"), at("libraries")},
 	}
 	if folder != "" {
-		above, _, nested := cutLast(folder)
+		above := parentOf(folder)
 		s.Title, s.Lead, s.Up = chosenBelow(above, folder), v.T("In the library %s.", l.Name), &link{l.Name, at("libraries", l.Name)}
-		if nested {
+		if above != "" {
 			s.Up = &link{chosenBelow("", above), folderAddress(l.Name, above)}
 		}
 	}
@@ -308,13 +308,8 @@ func chosenBelow(dir, path string) string {
 	return strings.ToValidUTF8(strings.Join(names, "/"), "\uFFFD")
 }
 
-// cutLast splits a path into its parent and its last element. nested is false if the path has no parent.
-func cutLast(path string) (above, name string, nested bool) {
-	if i := strings.LastIndexByte(path, '/'); i >= 0 {
-		return path[:i], path[i+1:], true
-	}
-	return "", path, false
-}
+// parentOf returns the folder that has a path, or "" at the top.
+func parentOf(path string) string { return path[:max(strings.LastIndexByte(path, '/'), 0)] }
 
 func (v *request) entry(l api.Library, folder string, e api.Entry) row {
 	r := row{
@@ -365,7 +360,7 @@ func filePage(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	folder, _, _ := cutLast(path)
+	folder := parentOf(path)
 	up := &link{strings.TrimSuffix(library+"/"+chosenBelow("", folder), "/"), at("libraries", library)}
 	s := &pageModel{Title: chosenBelow(folder, path), Up: up}
 	if folder != "" {

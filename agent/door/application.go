@@ -245,7 +245,8 @@ func (r *request) chooseApplication() {
 	if !bytes.Equal(host, r.client.host) && top.applications.namesExactly(r.client.host) {
 		byHost := request{Request: r.Request, set: top}
 		byHost.chooseAt(r.client.host)
-		r.leavesHost = byHost.set != r.set
+		r.hasTwoHosts, r.leavesHost = true, byHost.set != r.set
+		r.sharesItsHost = r.sharesItsHost || byHost.sharesItsHost
 	}
 }
 

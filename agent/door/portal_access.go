@@ -129,6 +129,6 @@ func (r *request) mayOpen(grants *grant.Holder, prefix string, d *portal.Documen
 	}
 
 	meanings, _ := r.meaningsOf(r.access.Path, isPlain(r.access.Path)) // An unambiguous path has few.
-	r.access.Aliases = meanings[1:]
+	r.access.Aliases, r.access.Rewritten = meanings[1:], r.rewritings
 	return grants.Judge(&r.access).By != ""
 }

@@ -371,6 +371,7 @@ func (r *request) admit(of *session.Party) *admission {
 	for _, name := range r.access.Documents {
 		a.granted.access.Documents = append(a.granted.access.Documents, bytes.Clone(name))
 	}
+	a.granted.access.Rewritten = r.access.Rewritten
 	for _, alias := range r.access.Aliases {
 		a.granted.access.Aliases = append(a.granted.access.Aliases, bytes.Clone(alias))
 	}

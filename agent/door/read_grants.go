@@ -201,7 +201,7 @@ func (r *request) readAccess() bool {
 
 	// A loose reading is only accepted where no grant is for a part of the application.
 	meanings, isComplete := r.meaningsOf(r.access.Path, plain)
-	r.access.Aliases = meanings[1:]
+	r.access.Aliases, r.access.Rewritten = meanings[1:], r.rewritings
 	return isComplete || r.loose
 }
 

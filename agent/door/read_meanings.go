@@ -27,6 +27,8 @@ func (r *request) meaningsOf(path []byte, plain bool) (all [][]byte, isComplete 
 	r.meanings = append(r.meanings[:0], path)
 	isComplete = plain || r.addOnlyDecoding() || r.addRewritings()
 
+	r.rewritings = len(r.meanings) - 1
+
 	// These come last, because two index files are not each other's meanings.
 	for _, meaning := range r.meanings {
 		r.addIndexMeanings(meaning)
@@ -220,7 +222,12 @@ func (r *request) mayReachNeighbor(path []byte, rules balancer.Rules) bool {
 		return r.hasProtectedNeighbor(rules)
 	}
 
-	all, host := r.set.applications, r.client.host
+	// A visitor may have chosen the forwarded host, to avoid the neighbors at the other.
+	return r.reachesNeighborAt(r.client.host, meanings, rules) || r.hasTwoHosts && r.reachesNeighborAt(r.Host, meanings, rules)
+}
+
+func (r *request) reachesNeighborAt(host []byte, meanings [][]byte, rules balancer.Rules) bool {
+	all := r.set.applications
 	for i, meaning := range meanings {
 		// The first is the path as it is written, which has chosen this application.
 		if i > 0 && r.isProtectedNeighbor(all.ownerOf(host, meaning), rules) {
@@ -242,7 +249,11 @@ func (r *request) hasProtectedNeighbor(rules balancer.Rules) bool {
 		return false
 	}
 
-	all, host := r.set.applications, r.usersHost()
+	return r.hasProtectedNeighborAt(r.usersHost(), rules) || r.hasTwoHosts && r.hasProtectedNeighborAt(r.Host, rules)
+}
+
+func (r *request) hasProtectedNeighborAt(host []byte, rules balancer.Rules) bool {
+	all := r.set.applications
 	isProtected := func(p pathOfHost) bool { return p.matchesHost(host) && r.isProtectedNeighbor(p.set, rules) }
 	return r.isProtectedNeighbor(all.at(host), rules) || slices.ContainsFunc(all.paths, isProtected)
 }

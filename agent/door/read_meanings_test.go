@@ -86,6 +86,28 @@ func TestDoorKeepsOtherSpellingsAndPathHeadersFromTheEngine(t *testing.T) {
 	})
 }
 
+func TestForwardedHostOfTheSameApplicationDoesNotAvoidItsNeighbors(t *testing.T) {
+	bubble(t, 1, func(s *testCluster) {
+		s.change(func(c *Settings) {
+			behindProxy(c)
+			open, desk := *c, *c
+			open.Application = ApplicationSettings{Name: "open", Hosts: []string{"app", "other"}}
+			desk.Application, desk.AllowNetworks = ApplicationSettings{Name: "desk", Hosts: []string{"app/desk/"}}, prefixes("192.0.2.0/24")
+			c.AddApplications([]*Settings{&open, &desk}, func(string) string { return "open" })
+		})
+
+		b := s.browser()
+		defer b.closeConnections()
+		b.host = "app"
+		if a := b.get(s.nodes[0], "/%64esk/a", "X-Forwarded-Host", "other"); a.code != page.AmbiguousURL.Code {
+			t.Errorf("another spelling gives %d %s, want a refusal", a.status, a.code)
+		}
+		if a := b.ok(s.nodes[0], "/", "X-Forwarded-Host", "other", "X-Original-URL", "/desk/"); a.seen.Header["X-Original-Url"] != nil {
+			t.Errorf("the engine got %v", a.seen.Header)
+		}
+	})
+}
+
 func TestPrefixesThatDifferOnlyInCaseKeepTheirRequests(t *testing.T) {
 	set, closed := DefaultSettings(), prefixes("192.0.2.0/24")
 	set.AddApplications([]*Settings{
@@ -115,6 +137,9 @@ func TestGrantProtectsEveryMeaningOfItsPathAndOpensOnlyItsOwn(t *testing.T) {
 		{[]string{all, "csv /a.csv user:ada"}, "/b.csv. /a.csv2", "/a.csv. /a.csv%20 /a.csv::$DATA /a.csv%3Fx /a.c%C5%BFv"},
 		{[]string{all, "pages /*.html user:ada"}, "/a.csv /api/items", "/a/"},
 		{[]string{"start / anyone", "rest /* user:ada"}, "/", "/index.html"},
+		{[]string{"styles /*.css anyone", "pub /pub/* anyone"}, "/a.css /pub/ /pub/Why%3F.pdf", "/a%3F.css /a%23.css /a::$.css /pub/..%20/a"},
+		{[]string{"styles /*.css anyone", "rest /* user:ada"}, "/a.css", "/a%3F.css"},
+		{[]string{"sharp /C#/* anyone", "firm /Inc./* anyone", "light /ışık/* anyone"}, "/C%23/a /Inc./a /%C4%B1%C5%9F%C4%B1k/a", "/C /Inc/a"},
 		{[]string{"page /a/index.html anyone"}, "/a/index.html", "/a/"},
 		{[]string{"page /a/index.html anyone", "folder /a anyone"}, "/a/index.html /a/", "/a/b"},
 	} {

@@ -47,6 +47,7 @@ type request struct {
 	prefix        []byte      // the prefix stripped from Path; see ApplicationSettings.StripPrefix
 	mount         string      // the application's path prefix, whether or not it is stripped
 	sharesItsHost bool        // the host is divided among applications by paths
+	hasTwoHosts   bool        // X-Forwarded-Host differs from a Host that names an application
 	leavesHost    bool        // X-Forwarded-Host selects another application than the one that Host names
 	hostPath      string      // the path of the document that has the requested host to itself
 	publicPath    []byte      // Path before hostPath was added
@@ -82,8 +83,9 @@ type request struct {
 
 	claim agentClaim // set for requests from other agents
 
-	scratch  []byte   // buffer for decoded or converted values
-	meanings [][]byte // buffer for meaningsOf
+	scratch    []byte   // buffer for decoded or converted values
+	meanings   [][]byte // buffer for meaningsOf
+	rewritings int      // how many of them precede those for index files, apart from the path itself
 }
 
 var requests = sync.Pool{New: func() any { return &request{scratch: make([]byte, 0, 512)} }}

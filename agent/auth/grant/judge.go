@@ -13,6 +13,7 @@ type Request struct {
 	Documents [][]byte // all documents that the request names
 	Path      []byte   // decoded
 	Aliases   [][]byte // what else a server may take Path for; they can only deny the request
+	Rewritten int      // how many of the first aliases are other spellings; the rest are index files and their folders
 }
 
 // Answer is the decision on a Request.
@@ -31,10 +32,33 @@ func (h *Holder) Judge(q *Request) Answer {
 			return Answer{Document: document}
 		}
 	}
+
 	if h.set.paths && h.lacksAlias(q) {
 		return Answer{Path: true}
 	}
-	if asked := withoutSlash(q.Path); h.namesPath(asked) {
+
+	// A pattern such as /*.css must not open /secret.csv?.css, which some servers take for /secret.csv.
+	answer := h.judgePath(q, q.Path, by)
+	isDenied := func(alias []byte) bool { return h.judgePath(q, alias, by).By == "" }
+	if answer.By != "" && slices.ContainsFunc(q.Aliases[:q.Rewritten], isDenied) && !h.set.hasOddName(q.Path) {
+		return Answer{Path: true}
+	}
+	return answer
+}
+
+// hasOddName reports whether a grant that covers the path has other spellings itself, such as /C#/* or /Acme Inc./*. It would open nothing
+// if those had to be granted too.
+func (s *Set) hasOddName(path []byte) bool {
+	return slices.ContainsFunc(s.all, func(g grant) bool {
+		hasOddEnd := strings.Contains(g.path+"/", "./") || strings.Contains(g.path+"/", " /")
+		isOdd := hasOddEnd || strings.ContainsAny(g.path, "#%\u0130\u0131\u017f")
+		return isOdd && g.matchesPath(withoutSlash(path), false)
+	})
+}
+
+// judgePath is Judge for one path. by is the grant for the documents of q.
+func (h *Holder) judgePath(q *Request, path []byte, by string) Answer {
+	if asked := withoutSlash(path); h.namesPath(asked) {
 		// If any grant covers the path, the user needs a grant for that path. If they have one, Answer.By names it, unless a
 		// document's grant was found above.
 		if path := h.path(asked); path == "" || by == "" {

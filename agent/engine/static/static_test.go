@@ -21,6 +21,8 @@ func TestTypeFollowsTheNameAndCharsetTheContent(t *testing.T) {
 		{"a.html", `<meta charset="windows-1252">`, html},
 		{"a.html", `<META HTTP-EQUIV="Content-Type" CONTENT="text/html; CHARSET=iso-8859-1">`, html},
 		{"a.html", "<p>\xe4 and more", html},
+		{"a.html", "<title>charset guide</title>ä", html + utf8},
+		{"a.html", `<meta charset = 'latin1'>`, html},
 		{"a.css", `@charset "latin1";`, "text/css"},
 		{"a.js", `charset = "latin1"`, "text/javascript" + utf8},
 		{"a.csv", "K\xe4se;1", "text/csv"},

@@ -19,11 +19,11 @@ const (
 // mediaTypes has the types by extension. Package mime reads each machine's own tables, so nodes would disagree.
 var mediaTypes = map[string]string{
 	".html": "text/html", ".htm": "text/html", ".css": "text/css", ".js": "text/javascript", ".mjs": "text/javascript",
-	".csv": "text/csv", ".txt": "text/plain", ".ics": "text/calendar", ".vtt": "text/vtt",
+	".csv": "text/csv", ".txt": "text/plain", ".ics": "text/calendar", ".vtt": "text/vtt", ".shtml": "text/html",
 
 	".json": "application/json", ".map": "application/json", ".webmanifest": "application/manifest+json", ".xml": "application/xml",
 	".xsl": "application/xml", ".xhtml": "application/xhtml+xml", ".rss": "application/rss+xml", ".atom": "application/atom+xml",
-	".wasm": "application/wasm",
+	".xslt": "application/xml", ".geojson": "application/geo+json", ".wasm": "application/wasm",
 
 	".pdf": "application/pdf", ".epub": "application/epub+zip", ".rtf": "application/rtf", ".eml": "message/rfc822",
 	".doc": "application/msword", ".xls": "application/vnd.ms-excel", ".ppt": "application/vnd.ms-powerpoint",
@@ -76,6 +76,11 @@ func declaresOtherCharset(mediaType string, start []byte) bool {
 		return false
 	}
 
-	_, rest, isDeclared := bytes.Cut(bytes.ToLower(start), []byte("charset"))
-	return isDeclared && !bytes.HasPrefix(bytes.TrimLeft(rest, `="' `), []byte("utf"))
+	word := "charset="
+	if mediaType == "text/css" {
+		word = "@charset"
+	}
+
+	_, rest, isDeclared := bytes.Cut(bytes.ReplaceAll(bytes.ToLower(start), []byte(" "), nil), []byte(word))
+	return isDeclared && !bytes.HasPrefix(bytes.TrimLeft(rest, `"'`), []byte("utf"))
 }

@@ -74,7 +74,18 @@ func (d *Door) Session(id session.ID) (session.Info, bool) { return d.owner.Look
 func (d *Door) HasSession(id session.ID) bool { return d.owner.Has(id) }
 
 // Loads returns the load of each local engine, sorted by name.
-func (d *Door) Loads() []peer.EngineLoad { return d.owner.Loads() }
+func (d *Door) Loads() []peer.EngineLoad {
+	loads := d.owner.Loads()
+
+	// Every kind of drain waits until the number of sessions is zero. ownState must not decide this, because it may ask for the loads.
+	for i, l := range loads {
+		e := d.owner.Engines()[l.Name]
+		if e != nil && d.assignedState(e.ID) == peer.StateDraining {
+			loads[i].Sessions = e.Awaited(l.Sessions)
+		}
+	}
+	return loads
+}
 
 // Users counts the distinct users with local sessions. Each anonymous session counts as one user.
 func (d *Door) Users() int { return d.owner.Users() }

@@ -85,8 +85,8 @@ func (e *LocalEngine) count() int {
 	return e.sessions
 }
 
-// awaited returns how many of the engine's sessions a drain waits for. The users of a stateless engine lose nothing between requests.
-func (e *LocalEngine) awaited(sessions int) int {
+// Awaited returns how many of the engine's sessions a drain waits for. The users of a stateless engine lose nothing between requests.
+func (e *LocalEngine) Awaited(sessions int) int {
 	if s, ok := e.Engine.(Stateless); ok && s.IsStateless() {
 		return min(sessions, int(e.inFlight.Load()))
 	}

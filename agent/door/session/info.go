@@ -105,11 +105,6 @@ func (o *Owner) Loads() []peer.EngineLoad {
 		l.Tripped = e.Circuit.Status(o.cfg.Now(), o.cfg.Circuit()).State != circuit.Closed
 		l.Traced = traced[l.Name]
 		l.Sessions += o.closing.unfinished(e, o.table)
-
-		// Every kind of drain waits until this number is zero.
-		if o.cfg.State(e.ID) == peer.StateDraining {
-			l.Sessions = e.awaited(l.Sessions)
-		}
 		out = append(out, l)
 	}
 	slices.SortFunc(out, func(a, b peer.EngineLoad) int { return strings.Compare(a.Name, b.Name) })
@@ -133,7 +128,7 @@ func (o *Owner) Users() int {
 func (o *Owner) Count() int {
 	n := 0
 	for _, e := range o.Engines() {
-		n += e.awaited(e.count())
+		n += e.Awaited(e.count())
 	}
 	return n
 }

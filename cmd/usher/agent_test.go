@@ -106,6 +106,7 @@ func TestAgentIsNotBlockedByAStalledLogReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		r, w := io.Pipe()
+		defer time.Sleep(time.Second) // The log's queue ends a moment after its blocked write has.
 		defer r.Close()
 		f.Stderr = w
 		code := runAgent(t, f)

@@ -408,8 +408,8 @@ func TestGrantsCannotBeBypassedUnderAPathPrefix(t *testing.T) {
 			"apps.example/wiki/lab/tree/public/q1.ipynb": "hr", "apps.example/wiki/lab/tree/finance.ipynb": "",
 			"apps.example/wiki/lab/tree/public/keys.txt": "", "apps.example/wiki/old/finance": "",
 			"apps.example/wiki/lab/tree/public/../finance.ipynb": "", "apps.example/wiki/lab%2Ftree/finance.ipynb": "",
-			"apps.example/wiki/%6cab/tree/finance.ipynb": "", "apps.example/wiki%2Flab/tree/finance.ipynb": "bi",
-			"apps.example/%77iki/lab/tree/finance.ipynb": "bi", "apps.example/x/../wiki/lab/tree/finance.ipynb": "bi",
+			"apps.example/wiki/%6cab/tree/finance.ipynb": "", "apps.example/wiki%2Flab/tree/finance.ipynb": "",
+			"apps.example/%77iki/lab/tree/finance.ipynb": "", "apps.example/x/../wiki/lab/tree/finance.ipynb": "",
 			"other.example/wiki/lab/tree/finance.ipynb": "bi",
 		} {
 			if engine, refusal := s.get(address, "ada"); engine != want {

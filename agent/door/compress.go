@@ -134,8 +134,8 @@ func (c *compressors) begin(r *request, status int, length int64, f *gzipped.Fac
 		return f.NotModified(r.hasMarkedTag, r.acceptsGzip()), nil
 	}
 
-	isSmall := string(r.Method) == http.MethodHead || length >= 0 && length < minCompressed
-	if isSmall || !isCompressible(status, f) || !r.acceptsGzip() {
+	hasLittleBody := string(r.Method) == http.MethodHead || length >= 0 && length < minCompressed
+	if hasLittleBody || !isCompressible(status, f) || !r.acceptsGzip() {
 		return gzipped.Edit{}, nil
 	}
 

@@ -55,6 +55,7 @@ func (x *fastPath) appendResponseHead(dst []byte, resp *http1.Response) []byte {
 	private, translates := x.keepsPrivate(), x.r.translatesPaths()
 	rewrites := x.r.set.Rewrite != nil || translates
 	x.caching = nil
+
 	for i := range f.Len() {
 		if f.HopByHop(i) {
 			continue
@@ -85,12 +86,17 @@ func (x *fastPath) appendResponseHead(dst []byte, resp *http1.Response) []byte {
 				continue
 			}
 		}
+
 		// Drop the headers that are not meant for users, and those that appendOwnFields supersedes.
-		if proxyAuth(name) || foldedPrefix(name, "x-usher-") ||
-			len(edits) > 0 && changes(edits, name) || private && isForCaches(name) {
+		isInternal := proxyAuth(name) || foldedPrefix(name, "x-usher-")
+		isEdited := len(edits) > 0 && changes(edits, name)
+		isSuperseded := private && isForCaches(name)
+		if isInternal || isEdited || isSuperseded {
 			continue
 		}
-		if rewrites && (namesAddress(name) || translates && isLink(name)) {
+
+		isTranslatedLink := translates && isLink(name)
+		if rewrites && namesAddress(name) || isTranslatedLink {
 			if out, ok := x.appendRewritten(dst, name, f.Value(i), f.Find("set-cookie", 0) >= 0); ok {
 				dst = out
 				continue

@@ -296,7 +296,8 @@ func (r *request) addPrefix(dst, name, value []byte, setsCookie bool) ([]byte, b
 	case http1.EqualFold(name, "set-cookie"):
 		return r.addPrefixToCookie(dst, value)
 	case http1.EqualFold(name, "refresh"):
-		if at = http1.IndexFold(value, "url="); at < 0 {
+		at = http1.IndexFold(value, "url=")
+		if at < 0 {
 			return dst, false
 		}
 		if at += len("url="); at < len(value) && (value[at] == '\'' || value[at] == '"') {
